@@ -11,6 +11,7 @@ use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder};
 use raftlog_replicate_log::selection::SubjectSelection;
 use raftlog_time::ExponentialBackoff;
+use raftlog_time::milliseconds;
 
 use crate::calls::{ConsumerRejection, require};
 use crate::filter;
@@ -281,9 +282,4 @@ impl ValidatedConsumerSettings {
         let longest = wait.mul_f64(1.0 + JITTER).min(self.backoff_max);
         shortest + longest.saturating_sub(shortest).mul_f64(random)
     }
-}
-
-/// A duration as the wire and the table have it.
-pub fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

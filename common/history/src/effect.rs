@@ -26,13 +26,8 @@ pub enum ReplicatorLogEffect {
     Search(ErasureChunkSearch),
     /// Call [`ReplicatorLog::woken`](crate::ReplicatorLog::woken) after this delay. Only one delay is pending at a time.
     WakeIn(Duration),
-    /// The commit index has moved.
-    Committed {
-        /// The last committed operation.
-        commit: OperationIndex,
-        /// The last operation in the log.
-        total: OperationIndex,
-    },
+    /// The commit index has moved to this operation.
+    Committed(OperationIndex),
     /// Print this line.
     Notice(LogStorageNotice),
 }
@@ -87,13 +82,6 @@ pub struct TooManyPendingError(pub usize);
 /// Events of the log that are printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogStorageNotice {
-    /// The end of the log was truncated, because the node's log differs there.
-    Truncated {
-        /// The replicator's node.
-        node: NodeNumber,
-        /// The first truncated operation. None of them was committed.
-        from: OperationIndex,
-    },
     /// A snapshot has replaced the log.
     Restored {
         /// The replicator's node.
@@ -164,9 +152,6 @@ pub enum LogStorageNotice {
 impl fmt::Display for LogStorageNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated { node, from } => {
-                write!(f, "Node {node}: uncommitted entries from {from} on are replaced")
-            }
             Self::Restored { node, index } => {
                 write!(
                     f,

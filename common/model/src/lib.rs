@@ -14,6 +14,7 @@ pub mod lineage;
 pub mod member;
 pub mod outputs;
 pub mod parked;
+pub mod rejection;
 pub mod schedule;
 pub mod submission;
 pub mod table;

@@ -31,18 +31,3 @@ pub struct ScheduleFiring {
     /// A marker with the subject of the schedule, and then the future operation, unless that cannot be appended.
     pub operations: SubmissionOperations,
 }
-
-/// The leader's decision about a [`ScheduleFiring`]. The schedule may still be pending unless it is `Appended` or `Superseded`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ScheduleFiringOutcome {
-    /// The submission is in the leader's log.
-    Appended,
-    /// The schedule has a later operation in the leader's log.
-    Superseded,
-    /// The log time is before the due time.
-    Early,
-    /// The setting has to be read again: an erasure has followed, or the leader no longer knows all subjects that have.
-    Outdated,
-    /// This member does not lead, has paused, or lacks space.
-    Blocked,
-}

@@ -129,10 +129,10 @@ bugs! {
         "a leader whose disk lags behind those of a quorum does not hand over",
     ExecutedBeyondPersisted "executed-beyond-persisted"
         "a node tells its replicator to execute operations that are not on the node's disk",
-    ExecutedUncommitted "executed-uncommitted"
-        "a replicator executes uncommitted operations",
-    CutBelowCommit "cut-below-commit"
-        "a replicator truncates committed operations that its node does not hold",
+    UncommittedOperationsFed "uncommitted-operations-fed"
+        "a node feeds its replicator with operations that are not committed",
+    AnsweredBeforeCommit "answered-before-commit"
+        "a node tells its replicator that a proposal is committed as soon as it is appended",
     ExecutedRecordedEarly "executed-recorded-early"
         "a replicator records operations as executed before they are",
     AppliedIndexIgnored "applied-index-ignored"
@@ -230,7 +230,6 @@ bugs! {
     ErasureSealedEarly "erasure-sealed-early" "a replicator seals an $erase before the earlier chunks obey it",
     OpenChunkNotErased "open-chunk-not-erased" "an erasure leaves out the chunk that is being built",
     ErasureForgottenAtStart "erasure-forgotten-at-start" "a replicator forgets its pending erasures when it starts",
-    ErasureBeforeCommit "erasure-before-commit" "a replicator obeys an $erase that is not committed",
     CopyCountsAsErased "copy-counts-as-erased" "a replicator takes a copy from a lagging member for erased",
     ErasedDataCopiedBack "erased-data-copied-back" "a member that has finished an erasure copies from one that does not know it",
     ReplicatorKeepsSegments "replicator-keeps-segments" "a replicator reports an erasure while its old segments exist",
@@ -246,7 +245,6 @@ bugs! {
     FullDiskSkipsChunk "full-disk-skips-chunk" "an erasure passes over a chunk whose replacement finds no space",
     CopyWithoutCutoffs "copy-without-cutoffs" "a replicator stores copied holes, and ignores their cutoffs",
     CutoffsForgottenAtStart "cutoffs-forgotten-at-start" "a replicator starts without its cutoffs",
-    CutoffBeforeCommit "cutoff-before-commit" "a replicator obeys a cutoff that is not committed",
     CutoffsBeyondFork "cutoffs-beyond-fork" "a recovery keeps cutoffs above the last shared operation",
     MergedChunksRemovedEarly "merged-chunks-removed-early" "a replicator removes a chunk before the merged chunk is on disk",
     CutoffPassesOpenQueue "cutoff-passes-open-queue"

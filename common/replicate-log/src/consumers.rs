@@ -11,9 +11,8 @@ use raftlog_model::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::{self, consumers_control::Event};
 use raftlog_time::UnixMicros;
 
-use crate::MalformedReplicationMessage;
-use crate::expiry::{ExpiryRecord, ExpiryReviewRequest, decode_record};
-use crate::schedule_batch::DueScheduleBatchOutcome;
+use crate::expiry::ExpiryReviewRequest;
+use crate::{MalformedReplicationMessage, decode_corrections};
 
 /// A message about consumers from a node to its replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,8 +21,6 @@ pub enum ConsumersControl {
     Load(Arc<ReplicatedKvTableDelta>),
     /// The epoch with this number begins, with the parts since the previous epoch.
     Begin(u64),
-    /// The checkpoint is committed, and the next may be sent.
-    Committed,
     /// Whether the log or a disk is too full for checkpoints. False at the beginning of an epoch.
     Full(bool),
     /// The node is about to transfer its leadership, and waits briefly for the last checkpoint.
@@ -35,23 +32,17 @@ pub enum ConsumersControl {
     /// The response is [`FromReplicator::Expiry`](crate::FromReplicator::Expiry). The first request comes before [`Begin`](Self::Begin),
     /// unless the log cannot have a cutoff yet.
     ReviewExpiry(Arc<ExpiryReviewRequest>),
-    /// The response to [`FromReplicator::Schedules`](crate::FromReplicator::Schedules).
-    SchedulesSettled(DueScheduleBatchOutcome),
     /// The epoch has ended, or will not begin. The end of the stream means the same.
     End,
 }
 
-/// The changes since the previous checkpoint of the epoch, or since its beginning. One is unconfirmed at a time.
+/// The changes since the previous checkpoint of the epoch, or since its beginning.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConsumerStateDeltaCheckpoint {
-    /// The node ignores the checkpoints of earlier epochs.
-    pub epoch: u64,
-    /// Empty only in the last checkpoint, and with `expiry`.
+pub struct ConsumerCheckpoint {
+    /// Empty only in the last checkpoint.
     pub changes: Arc<ReplicatedKvTableDelta>,
     /// It ends the response to [`ConsumersControl::Handover`]. A replicator that stops sends it without a request.
     pub is_last: bool,
-    /// Instead of changes: the next `$expire` operation. The node confirms it like a checkpoint, even if it may not append it.
-    pub expiry: Option<Arc<ExpiryRecord>>,
 }
 
 impl ConsumersControl {
@@ -59,13 +50,11 @@ impl ConsumersControl {
         let event = match self {
             Self::Load(part) => Event::Load(encode(&part)),
             Self::Begin(epoch) => Event::Begin(epoch),
-            Self::Committed => Event::Committed(true),
             Self::Full(is_full) => Event::Full(is_full),
             Self::Handover => Event::Handover(true),
             Self::LogTime(time) => Event::LogTimeMicros(time.0),
             Self::ClockCorrections(corrections) => Event::ClockCorrections(corrections.encode().into()),
             Self::ReviewExpiry(request) => Event::ReviewExpiry(request.encode()),
-            Self::SchedulesSettled(outcome) => Event::SchedulesSettled(outcome.encode()),
             Self::End => Event::End(true),
         };
         v1::ConsumersControl { event: Some(event) }
@@ -79,7 +68,6 @@ impl ConsumersControl {
             {
                 Event::Load(part) => Self::Load(decode(part)?),
                 Event::Begin(epoch) => Self::Begin(epoch),
-                Event::Committed(_) => Self::Committed,
                 Event::Full(is_full) => Self::Full(is_full),
                 Event::Handover(_) => Self::Handover,
                 Event::LogTimeMicros(time) => Self::LogTime(UnixMicros(time)),
@@ -87,40 +75,26 @@ impl ConsumersControl {
                 Event::ReviewExpiry(request) => {
                     Self::ReviewExpiry(Arc::new(ExpiryReviewRequest::decode(&request)?))
                 }
-                Event::SchedulesSettled(response) => {
-                    Self::SchedulesSettled(DueScheduleBatchOutcome::decode(&response)?)
-                }
                 Event::End(_) => Self::End,
             },
         )
     }
 }
 
-impl ConsumerStateDeltaCheckpoint {
+impl ConsumerCheckpoint {
     pub(crate) fn encode(self) -> v1::ConsumersCheckpoint {
         v1::ConsumersCheckpoint {
-            epoch: self.epoch,
             changes: encode(&self.changes),
             last: self.is_last,
-            expiry: self.expiry.map_or_default(|record| record.encode().into()),
         }
     }
 
     pub(crate) fn decode(checkpoint: v1::ConsumersCheckpoint) -> Result<Self, MalformedReplicationMessage> {
         Ok(Self {
-            epoch: checkpoint.epoch,
             changes: decode(checkpoint.changes)?,
             is_last: checkpoint.last,
-            expiry: decode_record(&checkpoint.expiry)?.map(Arc::new),
         })
     }
-}
-
-pub(crate) fn decode_corrections(field: &[u8]) -> Result<Arc<ClockCorrections>, MalformedReplicationMessage> {
-    let corrections = ClockCorrections::decode(field).map(Arc::new);
-    corrections.ok_or(MalformedReplicationMessage(
-        "the corrections for wrong clocks are invalid",
-    ))
 }
 
 fn encode(changes: &ReplicatedKvTableDelta) -> Bytes {

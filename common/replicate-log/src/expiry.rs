@@ -10,8 +10,7 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
 use raftlog_time::UnixMicros;
 
-use crate::consumers::decode_corrections;
-use crate::{LogOperation, MalformedReplicationMessage};
+use crate::{LogOperation, MalformedReplicationMessage, decode_corrections};
 
 /// The leader asks its replicator to announce these rules, and to propose the cutoffs that are due.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

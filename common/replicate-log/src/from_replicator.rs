@@ -8,11 +8,10 @@ use raftlog_proto::v1::replicate_log_response::Message;
 use raftlog_proto::v1::{self, ExecutorStatus, ReplicateLogResponse};
 use raftlog_time::UnixMicros;
 
-use crate::schedule_batch::DueScheduleBatch;
+use crate::proposal::ReplicatorProposal;
 use crate::{
-    ConsumerStateDeltaCheckpoint, ExecutorSnapshotDescriptor, MalformedReplicationMessage, NotExecutedReason,
-    OperationPosition, ParkedOperationsReport, RetainedHistory, RetentionCap, StateMachineOutputBatch,
-    decode_level,
+    ExecutorSnapshotDescriptor, MalformedReplicationMessage, NotExecutedReason, OperationPosition,
+    RetainedHistory, RetentionCap, decode_level,
 };
 
 /// Maximum size of a chunk of a snapshot, in bytes.
@@ -32,16 +31,10 @@ pub enum FromReplicator {
     Progress(ReplicatorProgress),
     /// The status of its executor.
     Executor(Box<ExecutorStatus>),
-    /// The current parked set of the leader's replicator. Only sent after [`ToReplicator::Parking`](crate::ToReplicator::Parking).
-    Parking(ParkedOperationsReport),
-    /// The changes in the table of consumers.
-    Checkpoint(ConsumerStateDeltaCheckpoint),
+    /// A change for the log; the response is [`ToReplicator::Answer`](crate::ToReplicator::Answer).
+    Proposal(ReplicatorProposal),
     /// The response to [`ConsumersControl::ReviewExpiry`](crate::ConsumersControl::ReviewExpiry).
     Expiry(v1::ExpiryReviewResponse),
-    /// The next due schedules; the response is [`ConsumersControl::SchedulesSettled`](crate::ConsumersControl::SchedulesSettled).
-    Schedules(DueScheduleBatch),
-    /// The next outputs of the state machine.
-    Outputs(StateMachineOutputBatch),
     /// A client of the replicator needs a read index; the response is
     /// [`ToReplicator::ReadIndexResponse`](crate::ToReplicator::ReadIndexResponse).
     ReadIndex {
@@ -78,8 +71,6 @@ pub struct ReplicatorPosition {
     /// The last operation before the log, including those that it is about to drop.
     pub base: OperationPosition,
     /// The last operation in the log.
-    pub last: OperationPosition,
-    /// The last operation known to be committed.
     pub commit: OperationPosition,
     /// The last executed operation.
     pub executed: OperationPosition,
@@ -105,16 +96,16 @@ pub struct ReplicatorPosition {
 impl ReplicatorPosition {
     /// The last operation before the log.
     pub fn log_begins_after(&self) -> OperationIndex {
-        self.first_index.checked_sub(1).unwrap_or(self.last.index)
+        self.first_index.checked_sub(1).unwrap_or(self.commit.index)
     }
 }
 
 /// The progress of a replicator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReplicatorProgress {
-    /// The last operation in the log.
+    /// The last operation that has arrived. It is above the commit index only while a copy has brought a part of a submission.
     pub last_index: OperationIndex,
-    /// The last operation known to be committed.
+    /// The last operation in the log.
     pub commit_index: OperationIndex,
     /// The last executed operation.
     pub executed_index: OperationIndex,
@@ -129,8 +120,8 @@ pub struct ReplicatorProgress {
     pub disk_full: bool,
     /// The earliest deadline of the state machine after `executed_index`, if it has one and that is known.
     pub wake_at: Option<UnixMicros>,
-    /// The version of the [`ParkedOperationsReport`] that belongs to the durable executed index; 0 if the replicator sends none.
-    pub parking_version: u64,
+    /// The number of the proposal with the parked set that belongs to the durable executed index; 0 if the replicator sends none.
+    pub parking_proposal: u64,
     /// The number of the state machine's newest output; 0 if it has none, or is not connected.
     pub last_output: u64,
     /// Present once the replicator's promise to keep all operations is on its disk.
@@ -201,7 +192,7 @@ impl FromReplicator {
                 first_index: progress.first_index.0,
                 disk_full: progress.disk_full,
                 wake_at_micros: progress.wake_at.unwrap_or_default().0,
-                parking_version: progress.parking_version,
+                parking_proposal: progress.parking_proposal,
                 // Only the runtimes know of watches.
                 watched: false,
                 last_output: progress.last_output,
@@ -209,11 +200,8 @@ impl FromReplicator {
                 wanted_snapshot_index: progress.wanted_snapshot.0,
             }),
             Self::Executor(status) => Message::Executor(*status),
-            Self::Parking(report) => Message::Parking(report.encode()),
-            Self::Checkpoint(checkpoint) => Message::Checkpoint(checkpoint.encode()),
+            Self::Proposal(proposal) => Message::Proposal(proposal.encode()),
             Self::Expiry(response) => Message::Expiry(response),
-            Self::Schedules(batch) => Message::Schedules(batch.encode()),
-            Self::Outputs(outputs) => Message::Outputs(outputs.encode()),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
             Self::QueryResponse {
                 id,
@@ -263,20 +251,15 @@ impl FromReplicator {
                     first_index: OperationIndex(progress.first_index),
                     disk_full: progress.disk_full,
                     wake_at: Some(UnixMicros(progress.wake_at_micros)).filter(|at| at.0 > 0),
-                    parking_version: progress.parking_version,
+                    parking_proposal: progress.parking_proposal,
                     last_output: progress.last_output,
                     history: progress.history.map(Into::into),
                     wanted_snapshot: OperationIndex(progress.wanted_snapshot_index),
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(Box::new(with_short_texts(status))),
-                Message::Parking(report) => Self::Parking(ParkedOperationsReport::decode(report)?),
-                Message::Checkpoint(checkpoint) => {
-                    Self::Checkpoint(ConsumerStateDeltaCheckpoint::decode(checkpoint)?)
-                }
+                Message::Proposal(proposal) => Self::Proposal(ReplicatorProposal::decode(proposal)?),
                 Message::Expiry(response) => Self::Expiry(response),
-                Message::Schedules(batch) => Self::Schedules(DueScheduleBatch::decode(batch)?),
-                Message::Outputs(outputs) => Self::Outputs(StateMachineOutputBatch::decode(outputs)?),
                 Message::History(_) | Message::ArchiverCall(_) | Message::Volume(_) => {
                     return Err(MalformedReplicationMessage(
                         "the message is for the node's runtime, and not for its core",
@@ -321,7 +304,6 @@ impl ReplicatorPosition {
             cluster_id: self.cluster_id.map_or(0, ClusterId::get),
             member_id: self.member_id.map_or(0, MemberId::get),
             first_index: self.first_index.0,
-            last: Some(self.last.into()),
             commit: Some(self.commit.into()),
             executed: Some(self.executed.into()),
             needs_state: self.needs_state,
@@ -341,7 +323,6 @@ impl ReplicatorPosition {
             cluster_id: ClusterId::new(position.cluster_id),
             member_id: MemberId::new(position.member_id),
             first_index: OperationIndex(position.first_index),
-            last: operation_position(position.last),
             commit: operation_position(position.commit),
             executed: operation_position(position.executed),
             needs_state: position.needs_state,
@@ -510,7 +491,7 @@ mod tests {
             first_index: OperationIndex(0),
             disk_full: true,
             wake_at: Some(UnixMicros(9)),
-            parking_version: 3,
+            parking_proposal: 3,
             last_output: 4,
             wanted_snapshot: OperationIndex(5),
         };
@@ -522,7 +503,6 @@ mod tests {
                 cluster_id: ClusterId::new(1),
                 member_id: MemberId::new(11),
                 first_index: OperationIndex(2),
-                last: POSITION,
                 commit: POSITION,
                 executed: OperationPosition::default(),
                 needs_state: true,

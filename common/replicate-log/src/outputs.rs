@@ -8,7 +8,7 @@ use raftlog_proto::v1::{self, StateMachineOutput};
 
 use crate::MalformedReplicationMessage;
 
-/// The response to [`ToReplicator::OutputsWanted`](crate::ToReplicator::OutputsWanted).
+/// The outputs that [`ToReplicator::OutputsWanted`](crate::ToReplicator::OutputsWanted) asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateMachineOutputBatch {
     /// As in the request. The first operation is the output with the next number.

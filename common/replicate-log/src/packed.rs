@@ -63,11 +63,10 @@ impl PackedOperations {
         self.ends.map_or(OperationIndex(0), |[(_, first), _]| first)
     }
 
-    pub(crate) fn encode(self, commit: OperationIndex) -> v1::PackedFeed {
+    pub(crate) fn encode(self) -> v1::PackedFeed {
         v1::PackedFeed {
             first_index: self.first().0,
             entries: self.entries,
-            commit_index: commit.0,
             traces: Vec::new(),
             restored_through: self.restored_through.0,
         }

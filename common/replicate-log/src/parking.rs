@@ -14,21 +14,8 @@ use crate::MalformedReplicationMessage;
 pub struct CommittedParkedOperations {
     /// Absent below feature level 3, where the set is not replicated.
     pub set: Option<Arc<ParkedOperationSet>>,
-    /// Counts how often the node has begun to lead on this stream.
+    /// The executor's epoch, which counts how often the node has begun to lead on this stream.
     pub epoch: u64,
-    /// The version of the last [`ParkedOperationsReport`] of this epoch that is committed.
-    pub confirmed: u64,
-}
-
-/// The current parked set of the leader's replicator. Its copies of the parked operations are on disk.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ParkedOperationsReport {
-    /// The set.
-    pub set: Arc<ParkedOperationSet>,
-    /// The epoch from whose committed set the replicator has started.
-    pub epoch: u64,
-    /// Higher in every report. A [`ReplicatorProgress`](crate::ReplicatorProgress) names the report that it depends on.
-    pub version: u64,
 }
 
 /// Why an operation that the replicator is done with does not count as executed.
@@ -85,45 +72,25 @@ impl CommittedParkedOperations {
     pub(crate) fn encode(&self) -> v1::CommittedParking {
         v1::CommittedParking {
             set: self.set.as_deref().map(encode),
-            turn: self.epoch,
-            confirmed_version: self.confirmed,
+            epoch: self.epoch,
         }
     }
 
     pub(crate) fn decode(message: v1::CommittedParking) -> Result<Self, MalformedReplicationMessage> {
         Ok(Self {
             set: message.set.map(decode).transpose()?,
-            epoch: message.turn,
-            confirmed: message.confirmed_version,
+            epoch: message.epoch,
         })
     }
 }
 
-impl ParkedOperationsReport {
-    pub(crate) fn encode(&self) -> v1::ParkingReport {
-        v1::ParkingReport {
-            set: encode(&self.set),
-            turn: self.epoch,
-            version: self.version,
-        }
-    }
-
-    pub(crate) fn decode(message: v1::ParkingReport) -> Result<Self, MalformedReplicationMessage> {
-        Ok(Self {
-            set: decode(message.set)?,
-            epoch: message.turn,
-            version: message.version,
-        })
-    }
-}
-
-fn encode(set: &ParkedOperationSet) -> Bytes {
+pub(crate) fn encode(set: &ParkedOperationSet) -> Bytes {
     let mut out = Vec::new();
     set.encode(&mut out);
     out.into()
 }
 
-fn decode(mut bytes: Bytes) -> Result<Arc<ParkedOperationSet>, MalformedReplicationMessage> {
+pub(crate) fn decode(mut bytes: Bytes) -> Result<Arc<ParkedOperationSet>, MalformedReplicationMessage> {
     let set = ParkedOperationSet::decode(&mut bytes)
         .ok()
         .filter(|_| bytes.is_empty());

@@ -1,15 +1,12 @@
-//! The exchange by which schedules fire. During an [epoch](crate::ConsumersControl), the leader's replicator sends one batch at a time.
-//! The node appends as much of it as it can, keeps nothing, and responds at once.
+//! The due schedules that the leader's replicator [proposes](crate::proposal), one batch at a time.
 
 use raftlog_model::attributes::SubmitterIdentity;
-use raftlog_model::clock::ClockCorrections;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::submission::SubmissionOperations;
 use raftlog_proto::v1::{self, ScheduleWalkObstacle};
 use raftlog_time::UnixMicros;
 
 use crate::MalformedReplicationMessage;
-use crate::consumers::decode_corrections;
 use crate::schedule::{ScheduleCursor, ScheduleFiring, ScheduleKey};
 
 /// Maximum number of firings in a batch.
@@ -18,8 +15,6 @@ pub const BATCH_FIRINGS_MAX: usize = 2_048;
 /// The next due schedules. An empty batch only asks for the log time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DueScheduleBatch {
-    /// The node ignores the batches of earlier epochs.
-    pub epoch: u64,
     /// Up to this committed operation, each setting is the latest of its subject, and is not erased.
     pub read_through: OperationIndex,
     /// In the order of their keys.
@@ -32,23 +27,9 @@ pub struct DueScheduleBatch {
     pub obstacle: ScheduleWalkObstacle,
 }
 
-/// The node's response to a [`DueScheduleBatch`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DueScheduleBatchOutcome {
-    /// The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded.
-    pub settled: usize,
-    /// The log time.
-    pub time: UnixMicros,
-    /// The last operation in the node's log at that time, which may be uncommitted.
-    pub last_index: OperationIndex,
-    /// The corrections for due times.
-    pub corrections: ClockCorrections,
-}
-
 impl DueScheduleBatch {
     pub(crate) fn encode(self) -> v1::ScheduleBatch {
         v1::ScheduleBatch {
-            epoch: self.epoch,
             read_through: self.read_through.0,
             firings: self.firings.into_iter().map(encode_firing).collect(),
             cursor: self.cursor.map(|cursor| v1::ScheduleBatchCursor {
@@ -68,7 +49,6 @@ impl DueScheduleBatch {
         let obstacle = batch.obstacle();
         let firings: Option<Vec<_>> = batch.firings.into_iter().map(decode_firing).collect();
         Ok(Self {
-            epoch: batch.epoch,
             read_through: OperationIndex(batch.read_through),
             firings: firings.ok_or(MalformedReplicationMessage("the firing of a schedule is invalid"))?,
             cursor: batch.cursor.map(|cursor| ScheduleCursor {
@@ -103,24 +83,4 @@ fn decode_firing(firing: v1::ScheduleBatchFiring) -> Option<ScheduleFiring> {
         submitter: SubmitterIdentity::new(firing.submitter).ok()?,
         operations,
     })
-}
-
-impl DueScheduleBatchOutcome {
-    pub(crate) fn encode(self) -> v1::ScheduleBatchResponse {
-        v1::ScheduleBatchResponse {
-            settled: self.settled as u64,
-            time_micros: self.time.0,
-            last_index: self.last_index.0,
-            clock_corrections: self.corrections.encode().into(),
-        }
-    }
-
-    pub(crate) fn decode(response: &v1::ScheduleBatchResponse) -> Result<Self, MalformedReplicationMessage> {
-        Ok(Self {
-            settled: usize::try_from(response.settled).unwrap_or(usize::MAX),
-            time: UnixMicros(response.time_micros),
-            last_index: OperationIndex(response.last_index),
-            corrections: *decode_corrections(&response.clock_corrections)?,
-        })
-    }
 }

@@ -8,6 +8,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest, start};
 
 use crate::expiry::{ExpiryCutoffs, decode_cutoffs};
+use crate::proposal::ProposalAnswer;
 use crate::{
     CommittedParkedOperations, ConsumersControl, CopiedOperations, ExecutorSnapshotDescriptor, LogOperation,
     MalformedReplicationMessage, OperationPosition, PackedOperations, decode_level, packed,
@@ -31,17 +32,12 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
         /// need not execute them.
         new_member_after: OperationIndex,
     },
-    /// The next operations, and how far they are committed.
-    Feed {
-        /// Consecutive; may be empty.
-        operations: O,
-        /// The last committed operation on the node's disk.
-        commit: OperationIndex,
-    },
+    /// The next committed operations that are on the node's disk. The last ends a submission.
+    Feed(O),
     /// Committed operations that the node has copied from another member.
     Copied(CopiedOperations),
-    /// The cluster's feature level, which [archivers](crate::archivers) have to support. No operation that the replicator knows to be
-    /// committed has a higher level. It precedes the commit index of any operation that follows a raise, and does not hold for
+    /// The cluster's feature level, which [archivers](crate::archivers) have to support. No operation of the replicator
+    /// has a higher level. It precedes any operation that follows a raise, and does not hold for
     /// [copied](Self::Copied) operations that follow it.
     FeatureLevel(FeatureLevel),
     /// Committed cutoffs. While a disk is full, they come ahead of their `$expire` operation, which may wait for the space that they free.
@@ -57,12 +53,16 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
     Parking(CommittedParkedOperations),
     /// Controls the serving of consumers.
     Consumers(ConsumersControl),
-    /// Asks for the outputs of the state machine that the leader's log lacks; the single response is
-    /// [`FromReplicator::Outputs`](crate::FromReplicator::Outputs), as soon as there are any. A new request replaces an earlier request.
+    /// Asks for the outputs of the state machine that the leader's log lacks. The replicator proposes them once, as soon as there are any.
+    /// A new request replaces an earlier request.
     OutputsWanted {
+        /// The state machine's epoch, which is the leader's term.
+        epoch: u64,
         /// The number of outputs in the log.
         after: u64,
     },
+    /// The answer to [`FromReplicator::Proposal`](crate::FromReplicator::Proposal).
+    Answer(Box<ProposalAnswer>),
     /// The response to [`FromReplicator::ReadIndex`](crate::FromReplicator::ReadIndex).
     ReadIndexResponse {
         /// The replicator's number for the request.
@@ -111,8 +111,6 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
 pub enum ReplicatorStartAction {
     /// Both logs agree up to the operation before this. The node sends this operation next.
     ResumeFrom(OperationIndex),
-    /// The replicator truncates its log after this operation. The node sends the following operation next.
-    TruncateTo(OperationIndex),
     /// The node cannot feed the replicator yet, and waits for its leader. Its log ends before this index, which is the replicator's commit
     /// index, or has another, uncommitted entry there, or its snapshot is too old for the executor. Another start message follows.
     WaitUntil(OperationIndex),
@@ -131,7 +129,7 @@ pub struct LeadershipUpdate {
     /// The term that the node leads; absent until all execution marks of earlier leaders are committed.
     pub leads: Option<Term>,
     /// The execution mark: leaders' replicators have executed the operations up to here. At most the last
-    /// commit index that the node has sent.
+    /// operation that the node has sent.
     pub execute_after: OperationIndex,
 }
 
@@ -152,7 +150,7 @@ impl ToReplicator<PackedOperations> {
                 action: Some(action.encode()),
                 commit_index: commit.0,
             }),
-            Self::Feed { operations, commit } => Message::PackedFeed(operations.encode(commit)),
+            Self::Feed(operations) => Message::PackedFeed(operations.encode()),
             Self::Leading(LeadershipUpdate { leads, execute_after }) => Message::Leading(v1::Leading {
                 leads: leads.is_some(),
                 term: leads.unwrap_or(Term(0)).0,
@@ -164,7 +162,10 @@ impl ToReplicator<PackedOperations> {
             Self::SealHistory { retain_all } => Message::SealHistory(v1::SealHistory { retain_all }),
             Self::Parking(parking) => Message::Parking(parking.encode()),
             Self::Consumers(control) => Message::Consumers(control.encode()),
-            Self::OutputsWanted { after } => Message::OutputsWanted(v1::OutputsWanted { after }),
+            Self::OutputsWanted { epoch, after } => {
+                Message::OutputsWanted(v1::OutputsWanted { epoch, after })
+            }
+            Self::Answer(answer) => Message::Answer(answer.encode()),
             Self::ReadIndexResponse { id, index } => Message::ReadIndex(v1::ReadIndexAnswer {
                 id,
                 index: index.unwrap_or(OperationIndex(0)).0,
@@ -209,14 +210,11 @@ impl ToReplicator {
                 snapshot_follows: start.snapshot_follows,
                 new_member_after: OperationIndex(start.new_member_after),
             },
-            Message::PackedFeed(feed) => Self::Feed {
-                operations: packed::decode(
-                    feed.entries,
-                    OperationIndex(feed.first_index),
-                    OperationIndex(feed.restored_through),
-                )?,
-                commit: OperationIndex(feed.commit_index),
-            },
+            Message::PackedFeed(feed) => Self::Feed(packed::decode(
+                feed.entries,
+                OperationIndex(feed.first_index),
+                OperationIndex(feed.restored_through),
+            )?),
             Message::Leading(leading) => Self::Leading(LeadershipUpdate {
                 leads: leading.leads.then_some(Term(leading.term)),
                 execute_after: OperationIndex(leading.execute_after),
@@ -227,7 +225,10 @@ impl ToReplicator {
             Message::SealHistory(v1::SealHistory { retain_all }) => Self::SealHistory { retain_all },
             Message::Parking(parking) => Self::Parking(CommittedParkedOperations::decode(parking)?),
             Message::Consumers(control) => Self::Consumers(ConsumersControl::decode(control)?),
-            Message::OutputsWanted(v1::OutputsWanted { after }) => Self::OutputsWanted { after },
+            Message::OutputsWanted(v1::OutputsWanted { epoch, after }) => {
+                Self::OutputsWanted { epoch, after }
+            }
+            Message::Answer(answer) => Self::Answer(Box::new(ProposalAnswer::decode(&answer)?)),
             Message::ReadIndex(response) => Self::ReadIndexResponse {
                 id: response.id,
                 index: (!response.refused).then_some(OperationIndex(response.index)),
@@ -261,7 +262,6 @@ impl ReplicatorStartAction {
     fn encode(self) -> start::Action {
         match self {
             Self::ResumeFrom(index) => start::Action::ResumeFrom(index.0),
-            Self::TruncateTo(index) => start::Action::CutTo(index.0),
             Self::WaitUntil(index) => start::Action::WaitUntil(index.0),
             Self::BeginAfter(position) => start::Action::BeginAfter(position.into()),
             Self::Restore(snapshot) => start::Action::Restore(snapshot.into()),
@@ -271,7 +271,6 @@ impl ReplicatorStartAction {
     fn decode(action: Option<start::Action>) -> Result<Self, MalformedReplicationMessage> {
         Ok(match action {
             Some(start::Action::ResumeFrom(index)) => Self::ResumeFrom(OperationIndex(index)),
-            Some(start::Action::CutTo(index)) => Self::TruncateTo(OperationIndex(index)),
             Some(start::Action::WaitUntil(index)) => Self::WaitUntil(OperationIndex(index)),
             Some(start::Action::Restore(v1::Snapshot { place, size })) => {
                 let position = place
@@ -284,7 +283,7 @@ impl ReplicatorStartAction {
             Some(start::Action::BeginAfter(position)) => Self::BeginAfter(position.into()),
             None => {
                 return Err(MalformedReplicationMessage(
-                    "start has no action: resume, cut, wait or restore",
+                    "start has no action: resume, wait or restore",
                 ));
             }
         })
@@ -321,7 +320,6 @@ mod tests {
         };
         for message in [
             start(ReplicatorStartAction::ResumeFrom(OperationIndex(8))),
-            start(ReplicatorStartAction::TruncateTo(OperationIndex(7))),
             start(ReplicatorStartAction::WaitUntil(OperationIndex(9))),
             start(ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
                 position: POSITION,

@@ -5,4 +5,4 @@ pub mod bucket;
 mod time;
 
 pub use backoff::{ExponentialBackoff, jitter};
-pub use time::{MonotonicTime, UnixMicros};
+pub use time::{MonotonicTime, UnixMicros, milliseconds};

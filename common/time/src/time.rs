@@ -59,3 +59,8 @@ impl Sub for UnixMicros {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
+
+/// The whole milliseconds of a duration, for messages.
+pub fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -6949,7 +6949,7 @@ pub struct LookUpSubjectsResponse {
 pub struct ReplicateLogRequest {
     #[prost(
         oneof = "replicate_log_request::Message",
-        tags = "1, 2, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24, 31, 32, 33"
+        tags = "1, 2, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24, 31, 32, 33, 34"
     )]
     pub message: ::core::option::Option<replicate_log_request::Message>,
 }
@@ -6990,13 +6990,15 @@ pub mod replicate_log_request {
         /// Committed cutoffs, encoded like HistoryPart.cutoffs. While a disk is full, they come ahead of their $expire operation.
         #[prost(bytes, tag = "31")]
         Cutoffs(::prost::bytes::Bytes),
-        /// The cluster's feature level, which archivers have to support. No operation that the replicator knows to be committed has a higher
-        /// level. It precedes the commit index of any operation that follows a raise, and does not hold for copied operations that follow it.
+        /// The cluster's feature level, which archivers have to support. No operation of the replicator has a higher
+        /// level. It precedes any operation that follows a raise, and does not hold for copied operations that follow it.
         #[prost(uint32, tag = "32")]
         FeatureLevel(u32),
         /// The last operation of the node's newest snapshot, if a state machine can restart from that; otherwise 0.
         #[prost(uint64, tag = "33")]
         StateSnapshot(u64),
+        #[prost(message, tag = "34")]
+        Answer(super::ProposalAnswer),
     }
 }
 /// The first message of the stream.
@@ -7041,7 +7043,7 @@ pub struct Start {
     /// The replicator is new or was emptied, and copies the operations up to this index, which a snapshot covers; otherwise 0.
     #[prost(uint64, tag = "9")]
     pub new_member_after: u64,
-    #[prost(oneof = "start::Action", tags = "1, 2, 3, 5, 8")]
+    #[prost(oneof = "start::Action", tags = "1, 3, 5, 8")]
     pub action: ::core::option::Option<start::Action>,
 }
 /// Nested message and enum types in `Start`.
@@ -7051,9 +7053,6 @@ pub mod start {
         /// The next operation that the node will send. The replicator's log matches up to the operation before it.
         #[prost(uint64, tag = "1")]
         ResumeFrom(u64),
-        /// Drop all operations after this index, which is never below the replicator's commit index. The node continues with the next operation.
-        #[prost(uint64, tag = "2")]
-        CutTo(u64),
         /// The node has fewer operations than the replicator has committed. It sends nothing until it has caught up to this index.
         #[prost(uint64, tag = "3")]
         WaitUntil(u64),
@@ -7066,7 +7065,7 @@ pub mod start {
         BeginAfter(super::Place),
     }
 }
-/// Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index.
+/// The next committed operations that are on the node's disk.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PackedFeed {
     /// The operations of each entry, after their length (u32, little-endian), as EntryOperations of the crate raftlog-model encodes them.
@@ -7076,10 +7075,6 @@ pub struct PackedFeed {
     /// The first operation that is fed. The replicator already has earlier operations of the first entry.
     #[prost(uint64, tag = "2")]
     pub first_index: u64,
-    /// The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
-    /// stream.
-    #[prost(uint64, tag = "3")]
-    pub commit_index: u64,
     /// The trace contexts of these operations.
     #[prost(message, repeated, tag = "4")]
     pub traces: ::prost::alloc::vec::Vec<OperationTrace>,
@@ -7158,12 +7153,12 @@ pub struct ResultsWanted {
 /// Whether the node leads, and how far the replicators of leaders have executed. Sent only to a replicator that executes on the leader
 /// (Position.on_leader), after Start and again after each change. Until then the replicator assumes that its node does not lead.
 ///
-/// Other replicators get it only in a restored cluster, without leads, before any commit of a restored operation, also before Start: the
+/// Other replicators get it only in a restored cluster, without leads, before any restored operation, also before Start: the
 /// operations up to execute_after count as executed, unless the executor has a state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leading {
     /// The node leads in this term, and the progress marks of all earlier leaders are committed, so that its replicator may execute. Set only
-    /// after the replicator has received a commit index of at least execute_after.
+    /// after the replicator has received the operations up to execute_after.
     #[prost(bool, tag = "1")]
     pub leads: bool,
     /// The node's term. The executor passes it to the endpoint with every call while the node leads.
@@ -7181,30 +7176,71 @@ pub struct CommittedParking {
     /// In the encoding of snapshots. Absent below feature level 3, where the set is not replicated.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub set: ::core::option::Option<::prost::bytes::Bytes>,
-    /// Counts how often the node has begun to lead on this stream.
+    /// The executor's epoch, which counts how often the node has begun to lead on this stream.
     #[prost(uint64, tag = "2")]
-    pub turn: u64,
-    /// The version of the last ParkingReport of this turn that is committed.
-    #[prost(uint64, tag = "3")]
-    pub confirmed_version: u64,
+    pub epoch: u64,
 }
-/// The set that the leader's replicator has arrived at, once it has synced its copies of the operations. The node records the difference
-/// together with the next progress mark. Sent only after a CommittedParking; only the latest matters.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ParkingReport {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub set: ::prost::bytes::Bytes,
-    /// The turn from whose committed set the replicator has started.
+/// A change that the leader's replicator wants in the log. The node holds it until it may be appended. A proposal of an epoch that has
+/// ended gets no answer, and neither does one that the next of its proposer replaces while it is held.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicatorProposal {
+    /// As in ConsumersControl.begin, CommittedParking or OutputsWanted.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// Chosen by the proposer, and echoed in the answer.
     #[prost(uint64, tag = "2")]
-    pub turn: u64,
-    /// Higher in every report.
+    pub number: u64,
+    #[prost(oneof = "replicator_proposal::Change", tags = "3, 4, 5, 6, 7")]
+    pub change: ::core::option::Option<replicator_proposal::Change>,
+}
+/// Nested message and enum types in `ReplicatorProposal`.
+pub mod replicator_proposal {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "3")]
+        Checkpoint(super::ConsumersCheckpoint),
+        /// The data of an $expire operation.
+        #[prost(bytes, tag = "4")]
+        Cutoffs(::prost::bytes::Bytes),
+        /// Only once the log has a schedule.
+        #[prost(message, tag = "5")]
+        Firings(super::ScheduleBatch),
+        #[prost(message, tag = "6")]
+        Outputs(super::EmittedOutputs),
+        /// The parked set, in the encoding of snapshots, once the copies of its operations are synced. The next progress mark records the
+        /// difference.
+        #[prost(bytes, tag = "7")]
+        Parked(::prost::bytes::Bytes),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProposalAnswer {
+    #[prost(enumeration = "Proposer", tag = "1")]
+    pub proposer: i32,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
     #[prost(uint64, tag = "3")]
-    pub version: u64,
+    pub number: u64,
+    /// Unspecified if the whole proposal is committed.
+    #[prost(enumeration = "AppendRejection", tag = "4")]
+    pub rejection: i32,
+    /// With a rejection: the number of firings at the start of the batch that are committed, or were superseded.
+    #[prost(uint64, tag = "5")]
+    pub committed: u64,
+    /// The time of the log, as Unix time in microseconds.
+    #[prost(uint64, tag = "6")]
+    pub time_micros: u64,
+    /// The last operation in the node's log at that time, which may be uncommitted.
+    #[prost(uint64, tag = "7")]
+    pub last_index: u64,
+    /// As in ConsumersControl.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub clock_corrections: ::prost::bytes::Bytes,
 }
 /// Lets the leader's replicator serve consumers. An epoch lasts from begin until end, or the end of the stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumersControl {
-    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11")]
+    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 4, 5, 6, 7, 9, 11")]
     pub event: ::core::option::Option<consumers_control::Event>,
 }
 /// Nested message and enum types in `ConsumersControl`.
@@ -7217,9 +7253,6 @@ pub mod consumers_control {
         /// The number of the epoch, which is higher than earlier ones on this stream.
         #[prost(uint64, tag = "2")]
         Begin(u64),
-        /// The checkpoint is committed, and the next may be sent.
-        #[prost(bool, tag = "3")]
-        Committed(bool),
         /// Whether the log or a disk is too full for checkpoints. False at the beginning of an epoch.
         #[prost(bool, tag = "4")]
         Full(bool),
@@ -7234,9 +7267,6 @@ pub mod consumers_control {
         /// The first request comes before begin, unless the log cannot have a cutoff yet.
         #[prost(message, tag = "9")]
         ReviewExpiry(super::ExpiryReviewRequest),
-        /// The response to a ScheduleBatch of the current epoch.
-        #[prost(message, tag = "10")]
-        SchedulesSettled(super::ScheduleBatchResponse),
         /// How waits have to be corrected for wrong clocks. It comes before a log_time_micros if it has changed. Empty means not at all.
         #[prost(bytes, tag = "11")]
         ClockCorrections(::prost::bytes::Bytes),
@@ -7245,18 +7275,12 @@ pub mod consumers_control {
 /// What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumersCheckpoint {
-    /// The node ignores the checkpoints of earlier epochs.
-    #[prost(uint64, tag = "1")]
-    pub epoch: u64,
     /// At most 1 MiB, in the encoding of the log.
     #[prost(bytes = "bytes", tag = "2")]
     pub changes: ::prost::bytes::Bytes,
     /// The end of the answer to handover, which may have no changes. A replicator that stops sends it unasked.
     #[prost(bool, tag = "3")]
     pub last: bool,
-    /// Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it.
-    #[prost(bytes = "bytes", tag = "10")]
-    pub expiry: ::prost::bytes::Bytes,
 }
 /// The leader asks its replicator to announce these rules, and to propose the cutoffs that are due.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7300,9 +7324,6 @@ pub struct ExpiryReviewResponse {
 /// The next due schedules. The replicator sends one batch at a time. An empty batch only asks for the time of the log.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScheduleBatch {
-    /// The node ignores the batches of earlier epochs.
-    #[prost(uint64, tag = "1")]
-    pub epoch: u64,
     /// Up to this committed operation, each schedule is the latest operation of its subject, and is not erased.
     #[prost(uint64, tag = "2")]
     pub read_through: u64,
@@ -7342,30 +7363,18 @@ pub struct ScheduleBatchCursor {
     #[prost(uint64, tag = "3")]
     pub index: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ScheduleBatchResponse {
-    /// The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded.
-    #[prost(uint64, tag = "1")]
-    pub settled: u64,
-    /// The time of the log, as Unix time in microseconds.
-    #[prost(uint64, tag = "2")]
-    pub time_micros: u64,
-    /// The last operation in the node's log at that time, which may be uncommitted.
-    #[prost(uint64, tag = "3")]
-    pub last_index: u64,
-    /// As in ConsumersControl.
-    #[prost(bytes = "bytes", tag = "4")]
-    pub clock_corrections: ::prost::bytes::Bytes,
-}
-/// The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
+/// The leader asks for the outputs that its log does not have. The replicator proposes them once, as soon as its state machine has emitted one of
 /// them. A later request replaces an earlier request. Sent only after a Progress with last_output.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutputsWanted {
     /// The number of outputs in the log.
     #[prost(uint64, tag = "1")]
     pub after: u64,
+    /// The state machine's epoch, which is the leader's term.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
 }
-/// The answer to OutputsWanted.
+/// The outputs that OutputsWanted asks for.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EmittedOutputs {
     /// As in the request.
@@ -7382,7 +7391,7 @@ pub struct EmittedOutputs {
 pub struct ReplicateLogResponse {
     #[prost(
         oneof = "replicate_log_response::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 20, 21, 22, 23, 24, 25, 30"
+        tags = "1, 2, 3, 4, 5, 6, 7, 9, 21, 23, 24, 30"
     )]
     pub message: ::core::option::Option<replicate_log_response::Message>,
 }
@@ -7404,21 +7413,14 @@ pub mod replicate_log_response {
         Results(super::Results),
         #[prost(message, tag = "7")]
         Executor(super::ExecutorStatus),
-        #[prost(message, tag = "8")]
-        Parking(super::ParkingReport),
-        #[prost(message, tag = "20")]
-        Checkpoint(super::ConsumersCheckpoint),
+        #[prost(message, tag = "9")]
+        Proposal(super::ReplicatorProposal),
         #[prost(message, tag = "21")]
         History(super::HistoryRequest),
-        #[prost(message, tag = "22")]
-        Outputs(super::EmittedOutputs),
         #[prost(message, tag = "23")]
         Expiry(super::ExpiryReviewResponse),
         #[prost(message, tag = "24")]
         ArchiverCall(super::ArchiverCall),
-        /// Only during an epoch of consumers, and once the log has a schedule.
-        #[prost(message, tag = "25")]
-        Schedules(super::ScheduleBatch),
         /// Sent when it has changed, at most twice a second.
         #[prost(message, tag = "30")]
         Volume(super::VolumeUsage),
@@ -7486,8 +7488,7 @@ pub struct Position {
     /// First index in the log; 0 if the log is empty.
     #[prost(uint64, tag = "3")]
     pub first_index: u64,
-    #[prost(message, optional, tag = "4")]
-    pub last: ::core::option::Option<Place>,
+    /// The last operation in the log, which has only committed operations.
     #[prost(message, optional, tag = "5")]
     pub commit: ::core::option::Option<Place>,
     #[prost(message, optional, tag = "6")]
@@ -7521,6 +7522,7 @@ pub struct Position {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
+    /// Above commit_index only while a copy has brought a part of a submission.
     #[prost(uint64, tag = "1")]
     pub last_index: u64,
     #[prost(uint64, tag = "2")]
@@ -7543,9 +7545,9 @@ pub struct Progress {
     /// The earliest deadline of the state machine after executed_index, as Unix time in microseconds; 0 if it has none, or that is unknown.
     #[prost(uint64, tag = "8")]
     pub wake_at_micros: u64,
-    /// The version of the ParkingReport that belongs to durable_executed_index; 0 if the replicator sends none.
+    /// The number of the proposal with the parked set that belongs to durable_executed_index; 0 if the replicator sends none.
     #[prost(uint64, tag = "9")]
-    pub parking_version: u64,
+    pub parking_proposal: u64,
     /// Clients watch this replicator. Unless the load is high, the node reports commits without delay.
     #[prost(bool, tag = "10")]
     pub watched: bool,
@@ -7596,6 +7598,82 @@ pub struct QueryRefused {
     /// One line, for people.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
+}
+/// The parts of a replicator that propose changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Proposer {
+    Unspecified = 0,
+    /// Checkpoints and cutoffs.
+    Consumers = 1,
+    Schedules = 2,
+    StateMachine = 3,
+    Executor = 4,
+}
+impl Proposer {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PROPOSER_UNSPECIFIED",
+            Self::Consumers => "PROPOSER_CONSUMERS",
+            Self::Schedules => "PROPOSER_SCHEDULES",
+            Self::StateMachine => "PROPOSER_STATE_MACHINE",
+            Self::Executor => "PROPOSER_EXECUTOR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PROPOSER_UNSPECIFIED" => Some(Self::Unspecified),
+            "PROPOSER_CONSUMERS" => Some(Self::Consumers),
+            "PROPOSER_SCHEDULES" => Some(Self::Schedules),
+            "PROPOSER_STATE_MACHINE" => Some(Self::StateMachine),
+            "PROPOSER_EXECUTOR" => Some(Self::Executor),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AppendRejection {
+    Unspecified = 0,
+    /// The leader has paused, or lacks space.
+    Blocked = 1,
+    /// The time of the log is before the due time.
+    Early = 2,
+    /// A later operation has made the change needless.
+    Superseded = 3,
+    /// The precondition of the change no longer holds.
+    Outdated = 4,
+}
+impl AppendRejection {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "APPEND_REJECTION_UNSPECIFIED",
+            Self::Blocked => "APPEND_REJECTION_BLOCKED",
+            Self::Early => "APPEND_REJECTION_EARLY",
+            Self::Superseded => "APPEND_REJECTION_SUPERSEDED",
+            Self::Outdated => "APPEND_REJECTION_OUTDATED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "APPEND_REJECTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "APPEND_REJECTION_BLOCKED" => Some(Self::Blocked),
+            "APPEND_REJECTION_EARLY" => Some(Self::Early),
+            "APPEND_REJECTION_SUPERSEDED" => Some(Self::Superseded),
+            "APPEND_REJECTION_OUTDATED" => Some(Self::Outdated),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -7678,7 +7756,7 @@ pub mod replicator_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-    /// answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    /// answers where to start, and then sends committed operations. All indexes are operation indexes.
     ///
     /// A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
     /// request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
@@ -8089,7 +8167,7 @@ pub mod replicator_server {
         }
     }
     /// For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-    /// answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    /// answers where to start, and then sends committed operations. All indexes are operation indexes.
     ///
     /// A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
     /// request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own

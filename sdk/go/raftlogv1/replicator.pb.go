@@ -20,6 +20,122 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The parts of a replicator that propose changes.
+type Proposer int32
+
+const (
+	Proposer_PROPOSER_UNSPECIFIED Proposer = 0
+	// Checkpoints and cutoffs.
+	Proposer_PROPOSER_CONSUMERS     Proposer = 1
+	Proposer_PROPOSER_SCHEDULES     Proposer = 2
+	Proposer_PROPOSER_STATE_MACHINE Proposer = 3
+	Proposer_PROPOSER_EXECUTOR      Proposer = 4
+)
+
+// Enum value maps for Proposer.
+var (
+	Proposer_name = map[int32]string{
+		0: "PROPOSER_UNSPECIFIED",
+		1: "PROPOSER_CONSUMERS",
+		2: "PROPOSER_SCHEDULES",
+		3: "PROPOSER_STATE_MACHINE",
+		4: "PROPOSER_EXECUTOR",
+	}
+	Proposer_value = map[string]int32{
+		"PROPOSER_UNSPECIFIED":   0,
+		"PROPOSER_CONSUMERS":     1,
+		"PROPOSER_SCHEDULES":     2,
+		"PROPOSER_STATE_MACHINE": 3,
+		"PROPOSER_EXECUTOR":      4,
+	}
+)
+
+func (x Proposer) Enum() *Proposer {
+	p := new(Proposer)
+	*p = x
+	return p
+}
+
+func (x Proposer) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Proposer) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_replicator_proto_enumTypes[0].Descriptor()
+}
+
+func (Proposer) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_replicator_proto_enumTypes[0]
+}
+
+func (x Proposer) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Proposer.Descriptor instead.
+func (Proposer) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{0}
+}
+
+type AppendRejection int32
+
+const (
+	AppendRejection_APPEND_REJECTION_UNSPECIFIED AppendRejection = 0
+	// The leader has paused, or lacks space.
+	AppendRejection_APPEND_REJECTION_BLOCKED AppendRejection = 1
+	// The time of the log is before the due time.
+	AppendRejection_APPEND_REJECTION_EARLY AppendRejection = 2
+	// A later operation has made the change needless.
+	AppendRejection_APPEND_REJECTION_SUPERSEDED AppendRejection = 3
+	// The precondition of the change no longer holds.
+	AppendRejection_APPEND_REJECTION_OUTDATED AppendRejection = 4
+)
+
+// Enum value maps for AppendRejection.
+var (
+	AppendRejection_name = map[int32]string{
+		0: "APPEND_REJECTION_UNSPECIFIED",
+		1: "APPEND_REJECTION_BLOCKED",
+		2: "APPEND_REJECTION_EARLY",
+		3: "APPEND_REJECTION_SUPERSEDED",
+		4: "APPEND_REJECTION_OUTDATED",
+	}
+	AppendRejection_value = map[string]int32{
+		"APPEND_REJECTION_UNSPECIFIED": 0,
+		"APPEND_REJECTION_BLOCKED":     1,
+		"APPEND_REJECTION_EARLY":       2,
+		"APPEND_REJECTION_SUPERSEDED":  3,
+		"APPEND_REJECTION_OUTDATED":    4,
+	}
+)
+
+func (x AppendRejection) Enum() *AppendRejection {
+	p := new(AppendRejection)
+	*p = x
+	return p
+}
+
+func (x AppendRejection) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AppendRejection) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_replicator_proto_enumTypes[1].Descriptor()
+}
+
+func (AppendRejection) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_replicator_proto_enumTypes[1]
+}
+
+func (x AppendRejection) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AppendRejection.Descriptor instead.
+func (AppendRejection) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{1}
+}
+
 type ScheduleWalkObstacle int32
 
 const (
@@ -55,11 +171,11 @@ func (x ScheduleWalkObstacle) String() string {
 }
 
 func (ScheduleWalkObstacle) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_replicator_proto_enumTypes[0].Descriptor()
+	return file_raftlog_v1_replicator_proto_enumTypes[2].Descriptor()
 }
 
 func (ScheduleWalkObstacle) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_replicator_proto_enumTypes[0]
+	return &file_raftlog_v1_replicator_proto_enumTypes[2]
 }
 
 func (x ScheduleWalkObstacle) Number() protoreflect.EnumNumber {
@@ -68,7 +184,7 @@ func (x ScheduleWalkObstacle) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ScheduleWalkObstacle.Descriptor instead.
 func (ScheduleWalkObstacle) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{0}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{2}
 }
 
 type QueryRefusal int32
@@ -111,11 +227,11 @@ func (x QueryRefusal) String() string {
 }
 
 func (QueryRefusal) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_replicator_proto_enumTypes[1].Descriptor()
+	return file_raftlog_v1_replicator_proto_enumTypes[3].Descriptor()
 }
 
 func (QueryRefusal) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_replicator_proto_enumTypes[1]
+	return &file_raftlog_v1_replicator_proto_enumTypes[3]
 }
 
 func (x QueryRefusal) Number() protoreflect.EnumNumber {
@@ -124,7 +240,7 @@ func (x QueryRefusal) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueryRefusal.Descriptor instead.
 func (QueryRefusal) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{3}
 }
 
 type ReadOwnResultsRequest struct {
@@ -2088,6 +2204,7 @@ type ReplicateLogRequest struct {
 	//	*ReplicateLogRequest_Cutoffs
 	//	*ReplicateLogRequest_FeatureLevel
 	//	*ReplicateLogRequest_StateSnapshot
+	//	*ReplicateLogRequest_Answer
 	Message       isReplicateLogRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2292,6 +2409,15 @@ func (x *ReplicateLogRequest) GetStateSnapshot() uint64 {
 	return 0
 }
 
+func (x *ReplicateLogRequest) GetAnswer() *ProposalAnswer {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogRequest_Answer); ok {
+			return x.Answer
+		}
+	}
+	return nil
+}
+
 type isReplicateLogRequest_Message interface {
 	isReplicateLogRequest_Message()
 }
@@ -2362,14 +2488,18 @@ type ReplicateLogRequest_Cutoffs struct {
 }
 
 type ReplicateLogRequest_FeatureLevel struct {
-	// The cluster's feature level, which archivers have to support. No operation that the replicator knows to be committed has a higher
-	// level. It precedes the commit index of any operation that follows a raise, and does not hold for copied operations that follow it.
+	// The cluster's feature level, which archivers have to support. No operation of the replicator has a higher
+	// level. It precedes any operation that follows a raise, and does not hold for copied operations that follow it.
 	FeatureLevel uint32 `protobuf:"varint,32,opt,name=feature_level,json=featureLevel,proto3,oneof"`
 }
 
 type ReplicateLogRequest_StateSnapshot struct {
 	// The last operation of the node's newest snapshot, if a state machine can restart from that; otherwise 0.
 	StateSnapshot uint64 `protobuf:"varint,33,opt,name=state_snapshot,json=stateSnapshot,proto3,oneof"`
+}
+
+type ReplicateLogRequest_Answer struct {
+	Answer *ProposalAnswer `protobuf:"bytes,34,opt,name=answer,proto3,oneof"`
 }
 
 func (*ReplicateLogRequest_Hello) isReplicateLogRequest_Message() {}
@@ -2407,6 +2537,8 @@ func (*ReplicateLogRequest_Cutoffs) isReplicateLogRequest_Message() {}
 func (*ReplicateLogRequest_FeatureLevel) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_StateSnapshot) isReplicateLogRequest_Message() {}
+
+func (*ReplicateLogRequest_Answer) isReplicateLogRequest_Message() {}
 
 // The first message of the stream.
 type NodeHello struct {
@@ -2554,7 +2686,6 @@ type Start struct {
 	// Types that are valid to be assigned to Action:
 	//
 	//	*Start_ResumeFrom
-	//	*Start_CutTo
 	//	*Start_WaitUntil
 	//	*Start_Restore
 	//	*Start_BeginAfter
@@ -2613,15 +2744,6 @@ func (x *Start) GetResumeFrom() uint64 {
 	if x != nil {
 		if x, ok := x.Action.(*Start_ResumeFrom); ok {
 			return x.ResumeFrom
-		}
-	}
-	return 0
-}
-
-func (x *Start) GetCutTo() uint64 {
-	if x != nil {
-		if x, ok := x.Action.(*Start_CutTo); ok {
-			return x.CutTo
 		}
 	}
 	return 0
@@ -2691,11 +2813,6 @@ type Start_ResumeFrom struct {
 	ResumeFrom uint64 `protobuf:"varint,1,opt,name=resume_from,json=resumeFrom,proto3,oneof"`
 }
 
-type Start_CutTo struct {
-	// Drop all operations after this index, which is never below the replicator's commit index. The node continues with the next operation.
-	CutTo uint64 `protobuf:"varint,2,opt,name=cut_to,json=cutTo,proto3,oneof"`
-}
-
 type Start_WaitUntil struct {
 	// The node has fewer operations than the replicator has committed. It sends nothing until it has caught up to this index.
 	WaitUntil uint64 `protobuf:"varint,3,opt,name=wait_until,json=waitUntil,proto3,oneof"`
@@ -2714,15 +2831,13 @@ type Start_BeginAfter struct {
 
 func (*Start_ResumeFrom) isStart_Action() {}
 
-func (*Start_CutTo) isStart_Action() {}
-
 func (*Start_WaitUntil) isStart_Action() {}
 
 func (*Start_Restore) isStart_Action() {}
 
 func (*Start_BeginAfter) isStart_Action() {}
 
-// Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index.
+// The next committed operations that are on the node's disk.
 type PackedFeed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The operations of each entry, after their length (u32, little-endian), as EntryOperations of the crate raftlog-model encodes them.
@@ -2730,9 +2845,6 @@ type PackedFeed struct {
 	Entries []byte `protobuf:"bytes,1,opt,name=entries,proto3" json:"entries,omitempty"`
 	// The first operation that is fed. The replicator already has earlier operations of the first entry.
 	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
-	// The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
-	// stream.
-	CommitIndex uint64 `protobuf:"varint,3,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
 	// The trace contexts of these operations.
 	Traces []*OperationTrace `protobuf:"bytes,4,rep,name=traces,proto3" json:"traces,omitempty"`
 	// A restore has written the operations up to this index. Entries cannot mark tombstones, so there their content does.
@@ -2781,13 +2893,6 @@ func (x *PackedFeed) GetEntries() []byte {
 func (x *PackedFeed) GetFirstIndex() uint64 {
 	if x != nil {
 		return x.FirstIndex
-	}
-	return 0
-}
-
-func (x *PackedFeed) GetCommitIndex() uint64 {
-	if x != nil {
-		return x.CommitIndex
 	}
 	return 0
 }
@@ -3192,12 +3297,12 @@ func (x *ResultsWanted) GetIndexes() []uint64 {
 // Whether the node leads, and how far the replicators of leaders have executed. Sent only to a replicator that executes on the leader
 // (Position.on_leader), after Start and again after each change. Until then the replicator assumes that its node does not lead.
 //
-// Other replicators get it only in a restored cluster, without leads, before any commit of a restored operation, also before Start: the
+// Other replicators get it only in a restored cluster, without leads, before any restored operation, also before Start: the
 // operations up to execute_after count as executed, unless the executor has a state.
 type Leading struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node leads in this term, and the progress marks of all earlier leaders are committed, so that its replicator may execute. Set only
-	// after the replicator has received a commit index of at least execute_after.
+	// after the replicator has received the operations up to execute_after.
 	Leads bool `protobuf:"varint,1,opt,name=leads,proto3" json:"leads,omitempty"`
 	// The node's term. The executor passes it to the endpoint with every call while the node leads.
 	Term uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
@@ -3265,12 +3370,10 @@ type CommittedParking struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the encoding of snapshots. Absent below feature level 3, where the set is not replicated.
 	Set []byte `protobuf:"bytes,1,opt,name=set,proto3,oneof" json:"set,omitempty"`
-	// Counts how often the node has begun to lead on this stream.
-	Turn uint64 `protobuf:"varint,2,opt,name=turn,proto3" json:"turn,omitempty"`
-	// The version of the last ParkingReport of this turn that is committed.
-	ConfirmedVersion uint64 `protobuf:"varint,3,opt,name=confirmed_version,json=confirmedVersion,proto3" json:"confirmed_version,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The executor's epoch, which counts how often the node has begun to lead on this stream.
+	Epoch         uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommittedParking) Reset() {
@@ -3310,47 +3413,47 @@ func (x *CommittedParking) GetSet() []byte {
 	return nil
 }
 
-func (x *CommittedParking) GetTurn() uint64 {
+func (x *CommittedParking) GetEpoch() uint64 {
 	if x != nil {
-		return x.Turn
+		return x.Epoch
 	}
 	return 0
 }
 
-func (x *CommittedParking) GetConfirmedVersion() uint64 {
-	if x != nil {
-		return x.ConfirmedVersion
-	}
-	return 0
-}
-
-// The set that the leader's replicator has arrived at, once it has synced its copies of the operations. The node records the difference
-// together with the next progress mark. Sent only after a CommittedParking; only the latest matters.
-type ParkingReport struct {
+// A change that the leader's replicator wants in the log. The node holds it until it may be appended. A proposal of an epoch that has
+// ended gets no answer, and neither does one that the next of its proposer replaces while it is held.
+type ReplicatorProposal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Set   []byte                 `protobuf:"bytes,1,opt,name=set,proto3" json:"set,omitempty"`
-	// The turn from whose committed set the replicator has started.
-	Turn uint64 `protobuf:"varint,2,opt,name=turn,proto3" json:"turn,omitempty"`
-	// Higher in every report.
-	Version       uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	// As in ConsumersControl.begin, CommittedParking or OutputsWanted.
+	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Chosen by the proposer, and echoed in the answer.
+	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	// Types that are valid to be assigned to Change:
+	//
+	//	*ReplicatorProposal_Checkpoint
+	//	*ReplicatorProposal_Cutoffs
+	//	*ReplicatorProposal_Firings
+	//	*ReplicatorProposal_Outputs
+	//	*ReplicatorProposal_Parked
+	Change        isReplicatorProposal_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ParkingReport) Reset() {
-	*x = ParkingReport{}
+func (x *ReplicatorProposal) Reset() {
+	*x = ReplicatorProposal{}
 	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ParkingReport) String() string {
+func (x *ReplicatorProposal) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ParkingReport) ProtoMessage() {}
+func (*ReplicatorProposal) ProtoMessage() {}
 
-func (x *ParkingReport) ProtoReflect() protoreflect.Message {
+func (x *ReplicatorProposal) ProtoReflect() protoreflect.Message {
 	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -3362,30 +3465,218 @@ func (x *ParkingReport) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ParkingReport.ProtoReflect.Descriptor instead.
-func (*ParkingReport) Descriptor() ([]byte, []int) {
+// Deprecated: Use ReplicatorProposal.ProtoReflect.Descriptor instead.
+func (*ReplicatorProposal) Descriptor() ([]byte, []int) {
 	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
 }
 
-func (x *ParkingReport) GetSet() []byte {
+func (x *ReplicatorProposal) GetEpoch() uint64 {
 	if x != nil {
-		return x.Set
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ReplicatorProposal) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *ReplicatorProposal) GetChange() isReplicatorProposal_Change {
+	if x != nil {
+		return x.Change
 	}
 	return nil
 }
 
-func (x *ParkingReport) GetTurn() uint64 {
+func (x *ReplicatorProposal) GetCheckpoint() *ConsumersCheckpoint {
 	if x != nil {
-		return x.Turn
+		if x, ok := x.Change.(*ReplicatorProposal_Checkpoint); ok {
+			return x.Checkpoint
+		}
+	}
+	return nil
+}
+
+func (x *ReplicatorProposal) GetCutoffs() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*ReplicatorProposal_Cutoffs); ok {
+			return x.Cutoffs
+		}
+	}
+	return nil
+}
+
+func (x *ReplicatorProposal) GetFirings() *ScheduleBatch {
+	if x != nil {
+		if x, ok := x.Change.(*ReplicatorProposal_Firings); ok {
+			return x.Firings
+		}
+	}
+	return nil
+}
+
+func (x *ReplicatorProposal) GetOutputs() *EmittedOutputs {
+	if x != nil {
+		if x, ok := x.Change.(*ReplicatorProposal_Outputs); ok {
+			return x.Outputs
+		}
+	}
+	return nil
+}
+
+func (x *ReplicatorProposal) GetParked() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*ReplicatorProposal_Parked); ok {
+			return x.Parked
+		}
+	}
+	return nil
+}
+
+type isReplicatorProposal_Change interface {
+	isReplicatorProposal_Change()
+}
+
+type ReplicatorProposal_Checkpoint struct {
+	Checkpoint *ConsumersCheckpoint `protobuf:"bytes,3,opt,name=checkpoint,proto3,oneof"`
+}
+
+type ReplicatorProposal_Cutoffs struct {
+	// The data of an $expire operation.
+	Cutoffs []byte `protobuf:"bytes,4,opt,name=cutoffs,proto3,oneof"`
+}
+
+type ReplicatorProposal_Firings struct {
+	// Only once the log has a schedule.
+	Firings *ScheduleBatch `protobuf:"bytes,5,opt,name=firings,proto3,oneof"`
+}
+
+type ReplicatorProposal_Outputs struct {
+	Outputs *EmittedOutputs `protobuf:"bytes,6,opt,name=outputs,proto3,oneof"`
+}
+
+type ReplicatorProposal_Parked struct {
+	// The parked set, in the encoding of snapshots, once the copies of its operations are synced. The next progress mark records the
+	// difference.
+	Parked []byte `protobuf:"bytes,7,opt,name=parked,proto3,oneof"`
+}
+
+func (*ReplicatorProposal_Checkpoint) isReplicatorProposal_Change() {}
+
+func (*ReplicatorProposal_Cutoffs) isReplicatorProposal_Change() {}
+
+func (*ReplicatorProposal_Firings) isReplicatorProposal_Change() {}
+
+func (*ReplicatorProposal_Outputs) isReplicatorProposal_Change() {}
+
+func (*ReplicatorProposal_Parked) isReplicatorProposal_Change() {}
+
+type ProposalAnswer struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Proposer Proposer               `protobuf:"varint,1,opt,name=proposer,proto3,enum=raftlog.v1.Proposer" json:"proposer,omitempty"`
+	Epoch    uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Number   uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// Unspecified if the whole proposal is committed.
+	Rejection AppendRejection `protobuf:"varint,4,opt,name=rejection,proto3,enum=raftlog.v1.AppendRejection" json:"rejection,omitempty"`
+	// With a rejection: the number of firings at the start of the batch that are committed, or were superseded.
+	Committed uint64 `protobuf:"varint,5,opt,name=committed,proto3" json:"committed,omitempty"`
+	// The time of the log, as Unix time in microseconds.
+	TimeMicros uint64 `protobuf:"varint,6,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
+	// The last operation in the node's log at that time, which may be uncommitted.
+	LastIndex uint64 `protobuf:"varint,7,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// As in ConsumersControl.
+	ClockCorrections []byte `protobuf:"bytes,8,opt,name=clock_corrections,json=clockCorrections,proto3" json:"clock_corrections,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ProposalAnswer) Reset() {
+	*x = ProposalAnswer{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProposalAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProposalAnswer) ProtoMessage() {}
+
+func (x *ProposalAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProposalAnswer.ProtoReflect.Descriptor instead.
+func (*ProposalAnswer) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ProposalAnswer) GetProposer() Proposer {
+	if x != nil {
+		return x.Proposer
+	}
+	return Proposer_PROPOSER_UNSPECIFIED
+}
+
+func (x *ProposalAnswer) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
 	}
 	return 0
 }
 
-func (x *ParkingReport) GetVersion() uint64 {
+func (x *ProposalAnswer) GetNumber() uint64 {
 	if x != nil {
-		return x.Version
+		return x.Number
 	}
 	return 0
+}
+
+func (x *ProposalAnswer) GetRejection() AppendRejection {
+	if x != nil {
+		return x.Rejection
+	}
+	return AppendRejection_APPEND_REJECTION_UNSPECIFIED
+}
+
+func (x *ProposalAnswer) GetCommitted() uint64 {
+	if x != nil {
+		return x.Committed
+	}
+	return 0
+}
+
+func (x *ProposalAnswer) GetTimeMicros() uint64 {
+	if x != nil {
+		return x.TimeMicros
+	}
+	return 0
+}
+
+func (x *ProposalAnswer) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *ProposalAnswer) GetClockCorrections() []byte {
+	if x != nil {
+		return x.ClockCorrections
+	}
+	return nil
 }
 
 // Lets the leader's replicator serve consumers. An epoch lasts from begin until end, or the end of the stream.
@@ -3395,13 +3686,11 @@ type ConsumersControl struct {
 	//
 	//	*ConsumersControl_Load
 	//	*ConsumersControl_Begin
-	//	*ConsumersControl_Committed
 	//	*ConsumersControl_Full
 	//	*ConsumersControl_Handover
 	//	*ConsumersControl_End
 	//	*ConsumersControl_LogTimeMicros
 	//	*ConsumersControl_ReviewExpiry
-	//	*ConsumersControl_SchedulesSettled
 	//	*ConsumersControl_ClockCorrections
 	Event         isConsumersControl_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
@@ -3410,7 +3699,7 @@ type ConsumersControl struct {
 
 func (x *ConsumersControl) Reset() {
 	*x = ConsumersControl{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3422,7 +3711,7 @@ func (x *ConsumersControl) String() string {
 func (*ConsumersControl) ProtoMessage() {}
 
 func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3435,7 +3724,7 @@ func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersControl.ProtoReflect.Descriptor instead.
 func (*ConsumersControl) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ConsumersControl) GetEvent() isConsumersControl_Event {
@@ -3461,15 +3750,6 @@ func (x *ConsumersControl) GetBegin() uint64 {
 		}
 	}
 	return 0
-}
-
-func (x *ConsumersControl) GetCommitted() bool {
-	if x != nil {
-		if x, ok := x.Event.(*ConsumersControl_Committed); ok {
-			return x.Committed
-		}
-	}
-	return false
 }
 
 func (x *ConsumersControl) GetFull() bool {
@@ -3517,15 +3797,6 @@ func (x *ConsumersControl) GetReviewExpiry() *ExpiryReviewRequest {
 	return nil
 }
 
-func (x *ConsumersControl) GetSchedulesSettled() *ScheduleBatchResponse {
-	if x != nil {
-		if x, ok := x.Event.(*ConsumersControl_SchedulesSettled); ok {
-			return x.SchedulesSettled
-		}
-	}
-	return nil
-}
-
 func (x *ConsumersControl) GetClockCorrections() []byte {
 	if x != nil {
 		if x, ok := x.Event.(*ConsumersControl_ClockCorrections); ok {
@@ -3547,11 +3818,6 @@ type ConsumersControl_Load struct {
 type ConsumersControl_Begin struct {
 	// The number of the epoch, which is higher than earlier ones on this stream.
 	Begin uint64 `protobuf:"varint,2,opt,name=begin,proto3,oneof"`
-}
-
-type ConsumersControl_Committed struct {
-	// The checkpoint is committed, and the next may be sent.
-	Committed bool `protobuf:"varint,3,opt,name=committed,proto3,oneof"`
 }
 
 type ConsumersControl_Full struct {
@@ -3578,11 +3844,6 @@ type ConsumersControl_ReviewExpiry struct {
 	ReviewExpiry *ExpiryReviewRequest `protobuf:"bytes,9,opt,name=review_expiry,json=reviewExpiry,proto3,oneof"`
 }
 
-type ConsumersControl_SchedulesSettled struct {
-	// The response to a ScheduleBatch of the current epoch.
-	SchedulesSettled *ScheduleBatchResponse `protobuf:"bytes,10,opt,name=schedules_settled,json=schedulesSettled,proto3,oneof"`
-}
-
 type ConsumersControl_ClockCorrections struct {
 	// How waits have to be corrected for wrong clocks. It comes before a log_time_micros if it has changed. Empty means not at all.
 	ClockCorrections []byte `protobuf:"bytes,11,opt,name=clock_corrections,json=clockCorrections,proto3,oneof"`
@@ -3591,8 +3852,6 @@ type ConsumersControl_ClockCorrections struct {
 func (*ConsumersControl_Load) isConsumersControl_Event() {}
 
 func (*ConsumersControl_Begin) isConsumersControl_Event() {}
-
-func (*ConsumersControl_Committed) isConsumersControl_Event() {}
 
 func (*ConsumersControl_Full) isConsumersControl_Event() {}
 
@@ -3604,28 +3863,22 @@ func (*ConsumersControl_LogTimeMicros) isConsumersControl_Event() {}
 
 func (*ConsumersControl_ReviewExpiry) isConsumersControl_Event() {}
 
-func (*ConsumersControl_SchedulesSettled) isConsumersControl_Event() {}
-
 func (*ConsumersControl_ClockCorrections) isConsumersControl_Event() {}
 
 // What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
 type ConsumersCheckpoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node ignores the checkpoints of earlier epochs.
-	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// At most 1 MiB, in the encoding of the log.
 	Changes []byte `protobuf:"bytes,2,opt,name=changes,proto3" json:"changes,omitempty"`
 	// The end of the answer to handover, which may have no changes. A replicator that stops sends it unasked.
-	Last bool `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	// Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it.
-	Expiry        []byte `protobuf:"bytes,10,opt,name=expiry,proto3" json:"expiry,omitempty"`
+	Last          bool `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumersCheckpoint) Reset() {
 	*x = ConsumersCheckpoint{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3637,7 +3890,7 @@ func (x *ConsumersCheckpoint) String() string {
 func (*ConsumersCheckpoint) ProtoMessage() {}
 
 func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3650,14 +3903,7 @@ func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersCheckpoint.ProtoReflect.Descriptor instead.
 func (*ConsumersCheckpoint) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
-}
-
-func (x *ConsumersCheckpoint) GetEpoch() uint64 {
-	if x != nil {
-		return x.Epoch
-	}
-	return 0
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ConsumersCheckpoint) GetChanges() []byte {
@@ -3672,13 +3918,6 @@ func (x *ConsumersCheckpoint) GetLast() bool {
 		return x.Last
 	}
 	return false
-}
-
-func (x *ConsumersCheckpoint) GetExpiry() []byte {
-	if x != nil {
-		return x.Expiry
-	}
-	return nil
 }
 
 // The leader asks its replicator to announce these rules, and to propose the cutoffs that are due.
@@ -3707,7 +3946,7 @@ type ExpiryReviewRequest struct {
 
 func (x *ExpiryReviewRequest) Reset() {
 	*x = ExpiryReviewRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +3958,7 @@ func (x *ExpiryReviewRequest) String() string {
 func (*ExpiryReviewRequest) ProtoMessage() {}
 
 func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +3971,7 @@ func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryReviewRequest.ProtoReflect.Descriptor instead.
 func (*ExpiryReviewRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ExpiryReviewRequest) GetRules() []string {
@@ -3809,7 +4048,7 @@ type ExpiryReviewResponse struct {
 
 func (x *ExpiryReviewResponse) Reset() {
 	*x = ExpiryReviewResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3821,7 +4060,7 @@ func (x *ExpiryReviewResponse) String() string {
 func (*ExpiryReviewResponse) ProtoMessage() {}
 
 func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3834,7 +4073,7 @@ func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryReviewResponse.ProtoReflect.Descriptor instead.
 func (*ExpiryReviewResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ExpiryReviewResponse) GetEpoch() uint64 {
@@ -3854,8 +4093,6 @@ func (x *ExpiryReviewResponse) GetPrefixes() []*PrefixExpiry {
 // The next due schedules. The replicator sends one batch at a time. An empty batch only asks for the time of the log.
 type ScheduleBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node ignores the batches of earlier epochs.
-	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Up to this committed operation, each schedule is the latest operation of its subject, and is not erased.
 	ReadThrough uint64 `protobuf:"varint,2,opt,name=read_through,json=readThrough,proto3" json:"read_through,omitempty"`
 	// At most 2,048, in the order in which they fire.
@@ -3872,7 +4109,7 @@ type ScheduleBatch struct {
 
 func (x *ScheduleBatch) Reset() {
 	*x = ScheduleBatch{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3884,7 +4121,7 @@ func (x *ScheduleBatch) String() string {
 func (*ScheduleBatch) ProtoMessage() {}
 
 func (x *ScheduleBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3897,14 +4134,7 @@ func (x *ScheduleBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatch.ProtoReflect.Descriptor instead.
 func (*ScheduleBatch) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
-}
-
-func (x *ScheduleBatch) GetEpoch() uint64 {
-	if x != nil {
-		return x.Epoch
-	}
-	return 0
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ScheduleBatch) GetReadThrough() uint64 {
@@ -3956,7 +4186,7 @@ type ScheduleBatchFiring struct {
 
 func (x *ScheduleBatchFiring) Reset() {
 	*x = ScheduleBatchFiring{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4198,7 @@ func (x *ScheduleBatchFiring) String() string {
 func (*ScheduleBatchFiring) ProtoMessage() {}
 
 func (x *ScheduleBatchFiring) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4211,7 @@ func (x *ScheduleBatchFiring) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatchFiring.ProtoReflect.Descriptor instead.
 func (*ScheduleBatchFiring) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ScheduleBatchFiring) GetDueTimeMicros() uint64 {
@@ -4024,7 +4254,7 @@ type ScheduleBatchCursor struct {
 
 func (x *ScheduleBatchCursor) Reset() {
 	*x = ScheduleBatchCursor{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4036,7 +4266,7 @@ func (x *ScheduleBatchCursor) String() string {
 func (*ScheduleBatchCursor) ProtoMessage() {}
 
 func (x *ScheduleBatchCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4049,7 +4279,7 @@ func (x *ScheduleBatchCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatchCursor.ProtoReflect.Descriptor instead.
 func (*ScheduleBatchCursor) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ScheduleBatchCursor) GetCluster() uint64 {
@@ -4073,84 +4303,14 @@ func (x *ScheduleBatchCursor) GetIndex() uint64 {
 	return 0
 }
 
-type ScheduleBatchResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded.
-	Settled uint64 `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"`
-	// The time of the log, as Unix time in microseconds.
-	TimeMicros uint64 `protobuf:"varint,2,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
-	// The last operation in the node's log at that time, which may be uncommitted.
-	LastIndex uint64 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
-	// As in ConsumersControl.
-	ClockCorrections []byte `protobuf:"bytes,4,opt,name=clock_corrections,json=clockCorrections,proto3" json:"clock_corrections,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
-}
-
-func (x *ScheduleBatchResponse) Reset() {
-	*x = ScheduleBatchResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ScheduleBatchResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ScheduleBatchResponse) ProtoMessage() {}
-
-func (x *ScheduleBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ScheduleBatchResponse.ProtoReflect.Descriptor instead.
-func (*ScheduleBatchResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
-}
-
-func (x *ScheduleBatchResponse) GetSettled() uint64 {
-	if x != nil {
-		return x.Settled
-	}
-	return 0
-}
-
-func (x *ScheduleBatchResponse) GetTimeMicros() uint64 {
-	if x != nil {
-		return x.TimeMicros
-	}
-	return 0
-}
-
-func (x *ScheduleBatchResponse) GetLastIndex() uint64 {
-	if x != nil {
-		return x.LastIndex
-	}
-	return 0
-}
-
-func (x *ScheduleBatchResponse) GetClockCorrections() []byte {
-	if x != nil {
-		return x.ClockCorrections
-	}
-	return nil
-}
-
-// The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
+// The leader asks for the outputs that its log does not have. The replicator proposes them once, as soon as its state machine has emitted one of
 // them. A later request replaces an earlier request. Sent only after a Progress with last_output.
 type OutputsWanted struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of outputs in the log.
-	After         uint64 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
+	After uint64 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
+	// The state machine's epoch, which is the leader's term.
+	Epoch         uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4192,7 +4352,14 @@ func (x *OutputsWanted) GetAfter() uint64 {
 	return 0
 }
 
-// The answer to OutputsWanted.
+func (x *OutputsWanted) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+// The outputs that OutputsWanted asks for.
 type EmittedOutputs struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in the request.
@@ -4267,13 +4434,10 @@ type ReplicateLogResponse struct {
 	//	*ReplicateLogResponse_Query
 	//	*ReplicateLogResponse_Results
 	//	*ReplicateLogResponse_Executor
-	//	*ReplicateLogResponse_Parking
-	//	*ReplicateLogResponse_Checkpoint
+	//	*ReplicateLogResponse_Proposal
 	//	*ReplicateLogResponse_History
-	//	*ReplicateLogResponse_Outputs
 	//	*ReplicateLogResponse_Expiry
 	//	*ReplicateLogResponse_ArchiverCall
-	//	*ReplicateLogResponse_Schedules
 	//	*ReplicateLogResponse_Volume
 	Message       isReplicateLogResponse_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
@@ -4380,19 +4544,10 @@ func (x *ReplicateLogResponse) GetExecutor() *ExecutorStatus {
 	return nil
 }
 
-func (x *ReplicateLogResponse) GetParking() *ParkingReport {
+func (x *ReplicateLogResponse) GetProposal() *ReplicatorProposal {
 	if x != nil {
-		if x, ok := x.Message.(*ReplicateLogResponse_Parking); ok {
-			return x.Parking
-		}
-	}
-	return nil
-}
-
-func (x *ReplicateLogResponse) GetCheckpoint() *ConsumersCheckpoint {
-	if x != nil {
-		if x, ok := x.Message.(*ReplicateLogResponse_Checkpoint); ok {
-			return x.Checkpoint
+		if x, ok := x.Message.(*ReplicateLogResponse_Proposal); ok {
+			return x.Proposal
 		}
 	}
 	return nil
@@ -4402,15 +4557,6 @@ func (x *ReplicateLogResponse) GetHistory() *HistoryRequest {
 	if x != nil {
 		if x, ok := x.Message.(*ReplicateLogResponse_History); ok {
 			return x.History
-		}
-	}
-	return nil
-}
-
-func (x *ReplicateLogResponse) GetOutputs() *EmittedOutputs {
-	if x != nil {
-		if x, ok := x.Message.(*ReplicateLogResponse_Outputs); ok {
-			return x.Outputs
 		}
 	}
 	return nil
@@ -4429,15 +4575,6 @@ func (x *ReplicateLogResponse) GetArchiverCall() *ArchiverCall {
 	if x != nil {
 		if x, ok := x.Message.(*ReplicateLogResponse_ArchiverCall); ok {
 			return x.ArchiverCall
-		}
-	}
-	return nil
-}
-
-func (x *ReplicateLogResponse) GetSchedules() *ScheduleBatch {
-	if x != nil {
-		if x, ok := x.Message.(*ReplicateLogResponse_Schedules); ok {
-			return x.Schedules
 		}
 	}
 	return nil
@@ -4484,20 +4621,12 @@ type ReplicateLogResponse_Executor struct {
 	Executor *ExecutorStatus `protobuf:"bytes,7,opt,name=executor,proto3,oneof"`
 }
 
-type ReplicateLogResponse_Parking struct {
-	Parking *ParkingReport `protobuf:"bytes,8,opt,name=parking,proto3,oneof"`
-}
-
-type ReplicateLogResponse_Checkpoint struct {
-	Checkpoint *ConsumersCheckpoint `protobuf:"bytes,20,opt,name=checkpoint,proto3,oneof"`
+type ReplicateLogResponse_Proposal struct {
+	Proposal *ReplicatorProposal `protobuf:"bytes,9,opt,name=proposal,proto3,oneof"`
 }
 
 type ReplicateLogResponse_History struct {
 	History *HistoryRequest `protobuf:"bytes,21,opt,name=history,proto3,oneof"`
-}
-
-type ReplicateLogResponse_Outputs struct {
-	Outputs *EmittedOutputs `protobuf:"bytes,22,opt,name=outputs,proto3,oneof"`
 }
 
 type ReplicateLogResponse_Expiry struct {
@@ -4506,11 +4635,6 @@ type ReplicateLogResponse_Expiry struct {
 
 type ReplicateLogResponse_ArchiverCall struct {
 	ArchiverCall *ArchiverCall `protobuf:"bytes,24,opt,name=archiver_call,json=archiverCall,proto3,oneof"`
-}
-
-type ReplicateLogResponse_Schedules struct {
-	// Only during an epoch of consumers, and once the log has a schedule.
-	Schedules *ScheduleBatch `protobuf:"bytes,25,opt,name=schedules,proto3,oneof"`
 }
 
 type ReplicateLogResponse_Volume struct {
@@ -4532,19 +4656,13 @@ func (*ReplicateLogResponse_Results) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_Executor) isReplicateLogResponse_Message() {}
 
-func (*ReplicateLogResponse_Parking) isReplicateLogResponse_Message() {}
-
-func (*ReplicateLogResponse_Checkpoint) isReplicateLogResponse_Message() {}
+func (*ReplicateLogResponse_Proposal) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_History) isReplicateLogResponse_Message() {}
-
-func (*ReplicateLogResponse_Outputs) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_Expiry) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_ArchiverCall) isReplicateLogResponse_Message() {}
-
-func (*ReplicateLogResponse_Schedules) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_Volume) isReplicateLogResponse_Message() {}
 
@@ -4823,9 +4941,9 @@ type Position struct {
 	MemberId  uint64 `protobuf:"fixed64,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	// First index in the log; 0 if the log is empty.
 	FirstIndex uint64 `protobuf:"varint,3,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
-	Last       *Place `protobuf:"bytes,4,opt,name=last,proto3" json:"last,omitempty"`
-	Commit     *Place `protobuf:"bytes,5,opt,name=commit,proto3" json:"commit,omitempty"`
-	Executed   *Place `protobuf:"bytes,6,opt,name=executed,proto3" json:"executed,omitempty"`
+	// The last operation in the log, which has only committed operations.
+	Commit   *Place `protobuf:"bytes,5,opt,name=commit,proto3" json:"commit,omitempty"`
+	Executed *Place `protobuf:"bytes,6,opt,name=executed,proto3" json:"executed,omitempty"`
 	// The executor has no state, and the replicator's log no longer has the operations that it needs: it needs a snapshot.
 	NeedsState bool `protobuf:"varint,7,opt,name=needs_state,json=needsState,proto3" json:"needs_state,omitempty"`
 	// The replicator executes only while its node leads, according to Leading.
@@ -4896,13 +5014,6 @@ func (x *Position) GetFirstIndex() uint64 {
 		return x.FirstIndex
 	}
 	return 0
-}
-
-func (x *Position) GetLast() *Place {
-	if x != nil {
-		return x.Last
-	}
-	return nil
 }
 
 func (x *Position) GetCommit() *Place {
@@ -4983,10 +5094,11 @@ func (x *Position) GetLackingIndex() uint64 {
 }
 
 type Progress struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LastIndex     uint64                 `protobuf:"varint,1,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
-	CommitIndex   uint64                 `protobuf:"varint,2,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
-	ExecutedIndex uint64                 `protobuf:"varint,3,opt,name=executed_index,json=executedIndex,proto3" json:"executed_index,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Above commit_index only while a copy has brought a part of a submission.
+	LastIndex     uint64 `protobuf:"varint,1,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	CommitIndex   uint64 `protobuf:"varint,2,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
+	ExecutedIndex uint64 `protobuf:"varint,3,opt,name=executed_index,json=executedIndex,proto3" json:"executed_index,omitempty"`
 	// The last executed operation that would survive a crash.
 	DurableExecutedIndex uint64 `protobuf:"varint,4,opt,name=durable_executed_index,json=durableExecutedIndex,proto3" json:"durable_executed_index,omitempty"`
 	// For a replicator that executes on the leader only: the term in which it executes now; otherwise 0. A leader marks progress only if this
@@ -4998,8 +5110,8 @@ type Progress struct {
 	DiskFull bool `protobuf:"varint,7,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
 	// The earliest deadline of the state machine after executed_index, as Unix time in microseconds; 0 if it has none, or that is unknown.
 	WakeAtMicros uint64 `protobuf:"varint,8,opt,name=wake_at_micros,json=wakeAtMicros,proto3" json:"wake_at_micros,omitempty"`
-	// The version of the ParkingReport that belongs to durable_executed_index; 0 if the replicator sends none.
-	ParkingVersion uint64 `protobuf:"varint,9,opt,name=parking_version,json=parkingVersion,proto3" json:"parking_version,omitempty"`
+	// The number of the proposal with the parked set that belongs to durable_executed_index; 0 if the replicator sends none.
+	ParkingProposal uint64 `protobuf:"varint,9,opt,name=parking_proposal,json=parkingProposal,proto3" json:"parking_proposal,omitempty"`
 	// Clients watch this replicator. Unless the load is high, the node reports commits without delay.
 	Watched bool `protobuf:"varint,10,opt,name=watched,proto3" json:"watched,omitempty"`
 	// The number of the state machine's newest output; 0 if it has none, or is not connected.
@@ -5098,9 +5210,9 @@ func (x *Progress) GetWakeAtMicros() uint64 {
 	return 0
 }
 
-func (x *Progress) GetParkingVersion() uint64 {
+func (x *Progress) GetParkingProposal() uint64 {
 	if x != nil {
-		return x.ParkingVersion
+		return x.ParkingProposal
 	}
 	return 0
 }
@@ -5510,7 +5622,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12)\n" +
 	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\x12'\n" +
-	"\x0fexpired_through\x18\x04 \x03(\x04R\x0eexpiredThrough\"\xf6\a\n" +
+	"\x0fexpired_through\x18\x04 \x03(\x04R\x0eexpiredThrough\"\xac\b\n" +
 	"\x13ReplicateLogRequest\x12-\n" +
 	"\x05hello\x18\x01 \x01(\v2\x15.raftlog.v1.NodeHelloH\x00R\x05hello\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.raftlog.v1.StartH\x00R\x05start\x12<\n" +
@@ -5532,7 +5644,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x06copied\x18\x18 \x01(\v2\x1c.raftlog.v1.CopiedOperationsH\x00R\x06copied\x12\x1a\n" +
 	"\acutoffs\x18\x1f \x01(\fH\x00R\acutoffs\x12%\n" +
 	"\rfeature_level\x18  \x01(\rH\x00R\ffeatureLevel\x12'\n" +
-	"\x0estate_snapshot\x18! \x01(\x04H\x00R\rstateSnapshotB\t\n" +
+	"\x0estate_snapshot\x18! \x01(\x04H\x00R\rstateSnapshot\x124\n" +
+	"\x06answer\x18\" \x01(\v2\x1a.raftlog.v1.ProposalAnswerH\x00R\x06answerB\t\n" +
 	"\amessageJ\x04\b\x03\x10\x04J\x04\b\x1e\x10\x1f\"\xbd\x01\n" +
 	"\tNodeHello\x12\x1d\n" +
 	"\n" +
@@ -5545,11 +5658,10 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12!\n" +
-	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\"\xf7\x02\n" +
+	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\"\xe4\x02\n" +
 	"\x05Start\x12!\n" +
 	"\vresume_from\x18\x01 \x01(\x04H\x00R\n" +
-	"resumeFrom\x12\x17\n" +
-	"\x06cut_to\x18\x02 \x01(\x04H\x00R\x05cutTo\x12\x1f\n" +
+	"resumeFrom\x12\x1f\n" +
 	"\n" +
 	"wait_until\x18\x03 \x01(\x04H\x00R\twaitUntil\x120\n" +
 	"\arestore\x18\x05 \x01(\v2\x14.raftlog.v1.SnapshotH\x00R\arestore\x124\n" +
@@ -5559,15 +5671,14 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x0fattributes_from\x18\x06 \x01(\x04R\x0eattributesFrom\x12)\n" +
 	"\x10snapshot_follows\x18\a \x01(\bR\x0fsnapshotFollows\x12(\n" +
 	"\x10new_member_after\x18\t \x01(\x04R\x0enewMemberAfterB\b\n" +
-	"\x06action\"\xc9\x01\n" +
+	"\x06actionJ\x04\b\x02\x10\x03\"\xac\x01\n" +
 	"\n" +
 	"PackedFeed\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\fR\aentries\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
-	"firstIndex\x12!\n" +
-	"\fcommit_index\x18\x03 \x01(\x04R\vcommitIndex\x122\n" +
+	"firstIndex\x122\n" +
 	"\x06traces\x18\x04 \x03(\v2\x1a.raftlog.v1.OperationTraceR\x06traces\x12)\n" +
-	"\x10restored_through\x18\x05 \x01(\x04R\x0frestoredThrough\"\x1e\n" +
+	"\x10restored_through\x18\x05 \x01(\x04R\x0frestoredThroughJ\x04\b\x03\x10\x04\"\x1e\n" +
 	"\fTakeSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"G\n" +
 	"\bSnapshot\x12'\n" +
@@ -5592,35 +5703,48 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aLeading\x12\x14\n" +
 	"\x05leads\x18\x01 \x01(\bR\x05leads\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12#\n" +
-	"\rexecute_after\x18\x03 \x01(\x04R\fexecuteAfter\"r\n" +
+	"\rexecute_after\x18\x03 \x01(\x04R\fexecuteAfter\"M\n" +
 	"\x10CommittedParking\x12\x15\n" +
-	"\x03set\x18\x01 \x01(\fH\x00R\x03set\x88\x01\x01\x12\x12\n" +
-	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12+\n" +
-	"\x11confirmed_version\x18\x03 \x01(\x04R\x10confirmedVersionB\x06\n" +
-	"\x04_set\"O\n" +
-	"\rParkingReport\x12\x10\n" +
-	"\x03set\x18\x01 \x01(\fR\x03set\x12\x12\n" +
-	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xaa\x03\n" +
+	"\x03set\x18\x01 \x01(\fH\x00R\x03set\x88\x01\x01\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epochB\x06\n" +
+	"\x04_setJ\x04\b\x03\x10\x04\"\xb4\x02\n" +
+	"\x12ReplicatorProposal\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12A\n" +
+	"\n" +
+	"checkpoint\x18\x03 \x01(\v2\x1f.raftlog.v1.ConsumersCheckpointH\x00R\n" +
+	"checkpoint\x12\x1a\n" +
+	"\acutoffs\x18\x04 \x01(\fH\x00R\acutoffs\x125\n" +
+	"\afirings\x18\x05 \x01(\v2\x19.raftlog.v1.ScheduleBatchH\x00R\afirings\x126\n" +
+	"\aoutputs\x18\x06 \x01(\v2\x1a.raftlog.v1.EmittedOutputsH\x00R\aoutputs\x12\x18\n" +
+	"\x06parked\x18\a \x01(\fH\x00R\x06parkedB\b\n" +
+	"\x06change\"\xb6\x02\n" +
+	"\x0eProposalAnswer\x120\n" +
+	"\bproposer\x18\x01 \x01(\x0e2\x14.raftlog.v1.ProposerR\bproposer\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\x129\n" +
+	"\trejection\x18\x04 \x01(\x0e2\x1b.raftlog.v1.AppendRejectionR\trejection\x12\x1c\n" +
+	"\tcommitted\x18\x05 \x01(\x04R\tcommitted\x12\x1f\n" +
+	"\vtime_micros\x18\x06 \x01(\x04R\n" +
+	"timeMicros\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\a \x01(\x04R\tlastIndex\x12+\n" +
+	"\x11clock_corrections\x18\b \x01(\fR\x10clockCorrections\"\xc4\x02\n" +
 	"\x10ConsumersControl\x12\x14\n" +
 	"\x04load\x18\x01 \x01(\fH\x00R\x04load\x12\x16\n" +
-	"\x05begin\x18\x02 \x01(\x04H\x00R\x05begin\x12\x1e\n" +
-	"\tcommitted\x18\x03 \x01(\bH\x00R\tcommitted\x12\x14\n" +
+	"\x05begin\x18\x02 \x01(\x04H\x00R\x05begin\x12\x14\n" +
 	"\x04full\x18\x04 \x01(\bH\x00R\x04full\x12\x1c\n" +
 	"\bhandover\x18\x05 \x01(\bH\x00R\bhandover\x12\x12\n" +
 	"\x03end\x18\x06 \x01(\bH\x00R\x03end\x12(\n" +
 	"\x0flog_time_micros\x18\a \x01(\x04H\x00R\rlogTimeMicros\x12F\n" +
-	"\rreview_expiry\x18\t \x01(\v2\x1f.raftlog.v1.ExpiryReviewRequestH\x00R\freviewExpiry\x12P\n" +
-	"\x11schedules_settled\x18\n" +
-	" \x01(\v2!.raftlog.v1.ScheduleBatchResponseH\x00R\x10schedulesSettled\x12-\n" +
+	"\rreview_expiry\x18\t \x01(\v2\x1f.raftlog.v1.ExpiryReviewRequestH\x00R\freviewExpiry\x12-\n" +
 	"\x11clock_corrections\x18\v \x01(\fH\x00R\x10clockCorrectionsB\a\n" +
-	"\x05eventJ\x04\b\b\x10\t\"q\n" +
-	"\x13ConsumersCheckpoint\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x18\n" +
+	"\x05eventJ\x04\b\x03\x10\x04J\x04\b\b\x10\tJ\x04\b\n" +
+	"\x10\v\"O\n" +
+	"\x13ConsumersCheckpoint\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\fR\achanges\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\bR\x04last\x12\x16\n" +
-	"\x06expiry\x18\n" +
-	" \x01(\fR\x06expiry\"\xc4\x02\n" +
+	"\x04last\x18\x03 \x01(\bR\x04lastJ\x04\b\x01\x10\x02J\x04\b\n" +
+	"\x10\v\"\xc4\x02\n" +
 	"\x13ExpiryReviewRequest\x12\x14\n" +
 	"\x05rules\x18\x01 \x03(\tR\x05rules\x12!\n" +
 	"\fgrace_micros\x18\x02 \x01(\x04R\vgraceMicros\x12\x1f\n" +
@@ -5635,15 +5759,14 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x11clock_corrections\x18\t \x01(\fR\x10clockCorrections\"b\n" +
 	"\x14ExpiryReviewResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x124\n" +
-	"\bprefixes\x18\x02 \x03(\v2\x18.raftlog.v1.PrefixExpiryR\bprefixes\"\xc7\x02\n" +
-	"\rScheduleBatch\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12!\n" +
+	"\bprefixes\x18\x02 \x03(\v2\x18.raftlog.v1.PrefixExpiryR\bprefixes\"\xb7\x02\n" +
+	"\rScheduleBatch\x12!\n" +
 	"\fread_through\x18\x02 \x01(\x04R\vreadThrough\x129\n" +
 	"\afirings\x18\x03 \x03(\v2\x1f.raftlog.v1.ScheduleBatchFiringR\afirings\x127\n" +
 	"\x06cursor\x18\x04 \x01(\v2\x1f.raftlog.v1.ScheduleBatchCursorR\x06cursor\x123\n" +
 	"\x13reached_time_micros\x18\x05 \x01(\x04H\x00R\x11reachedTimeMicros\x88\x01\x01\x12<\n" +
 	"\bobstacle\x18\x06 \x01(\x0e2 .raftlog.v1.ScheduleWalkObstacleR\bobstacleB\x16\n" +
-	"\x14_reached_time_micros\"\x91\x01\n" +
+	"\x14_reached_time_microsJ\x04\b\x01\x10\x02\"\x91\x01\n" +
 	"\x13ScheduleBatchFiring\x12&\n" +
 	"\x0fdue_time_micros\x18\x01 \x01(\x04R\rdueTimeMicros\x12\x1c\n" +
 	"\tsubmitter\x18\x02 \x01(\fR\tsubmitter\x12\x1e\n" +
@@ -5655,22 +5778,16 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\x06R\acluster\x12\x1f\n" +
 	"\vtime_micros\x18\x02 \x01(\x04R\n" +
 	"timeMicros\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\x9e\x01\n" +
-	"\x15ScheduleBatchResponse\x12\x18\n" +
-	"\asettled\x18\x01 \x01(\x04R\asettled\x12\x1f\n" +
-	"\vtime_micros\x18\x02 \x01(\x04R\n" +
-	"timeMicros\x12\x1d\n" +
-	"\n" +
-	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12+\n" +
-	"\x11clock_corrections\x18\x04 \x01(\fR\x10clockCorrections\"%\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\";\n" +
 	"\rOutputsWanted\x12\x14\n" +
-	"\x05after\x18\x01 \x01(\x04R\x05after\"^\n" +
+	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"^\n" +
 	"\x0eEmittedOutputs\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x1e\n" +
 	"\n" +
 	"operations\x18\x02 \x01(\fR\n" +
 	"operations\x12\x16\n" +
-	"\x06packed\x18\x03 \x01(\rR\x06packed\"\xf2\x06\n" +
+	"\x06packed\x18\x03 \x01(\rR\x06packed\"\xdb\x05\n" +
 	"\x14ReplicateLogResponse\x122\n" +
 	"\bposition\x18\x01 \x01(\v2\x14.raftlog.v1.PositionH\x00R\bposition\x122\n" +
 	"\bprogress\x18\x02 \x01(\v2\x14.raftlog.v1.ProgressH\x00R\bprogress\x12=\n" +
@@ -5679,18 +5796,13 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\bsnapshot\x18\x04 \x01(\v2\x19.raftlog.v1.SnapshotChunkH\x00R\bsnapshot\x12/\n" +
 	"\x05query\x18\x05 \x01(\v2\x17.raftlog.v1.QueryAnswerH\x00R\x05query\x12/\n" +
 	"\aresults\x18\x06 \x01(\v2\x13.raftlog.v1.ResultsH\x00R\aresults\x128\n" +
-	"\bexecutor\x18\a \x01(\v2\x1a.raftlog.v1.ExecutorStatusH\x00R\bexecutor\x125\n" +
-	"\aparking\x18\b \x01(\v2\x19.raftlog.v1.ParkingReportH\x00R\aparking\x12A\n" +
-	"\n" +
-	"checkpoint\x18\x14 \x01(\v2\x1f.raftlog.v1.ConsumersCheckpointH\x00R\n" +
-	"checkpoint\x126\n" +
-	"\ahistory\x18\x15 \x01(\v2\x1a.raftlog.v1.HistoryRequestH\x00R\ahistory\x126\n" +
-	"\aoutputs\x18\x16 \x01(\v2\x1a.raftlog.v1.EmittedOutputsH\x00R\aoutputs\x12:\n" +
+	"\bexecutor\x18\a \x01(\v2\x1a.raftlog.v1.ExecutorStatusH\x00R\bexecutor\x12<\n" +
+	"\bproposal\x18\t \x01(\v2\x1e.raftlog.v1.ReplicatorProposalH\x00R\bproposal\x126\n" +
+	"\ahistory\x18\x15 \x01(\v2\x1a.raftlog.v1.HistoryRequestH\x00R\ahistory\x12:\n" +
 	"\x06expiry\x18\x17 \x01(\v2 .raftlog.v1.ExpiryReviewResponseH\x00R\x06expiry\x12?\n" +
-	"\rarchiver_call\x18\x18 \x01(\v2\x18.raftlog.v1.ArchiverCallH\x00R\farchiverCall\x129\n" +
-	"\tschedules\x18\x19 \x01(\v2\x19.raftlog.v1.ScheduleBatchH\x00R\tschedules\x121\n" +
+	"\rarchiver_call\x18\x18 \x01(\v2\x18.raftlog.v1.ArchiverCallH\x00R\farchiverCall\x121\n" +
 	"\x06volume\x18\x1e \x01(\v2\x17.raftlog.v1.VolumeUsageH\x00R\x06volumeB\t\n" +
-	"\amessage\"\x84\x01\n" +
+	"\amessageJ\x04\b\b\x10\tJ\x04\b\x14\x10\x15J\x04\b\x16\x10\x17J\x04\b\x19\x10\x1a\"\x84\x01\n" +
 	"\vVolumeUsage\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x1d\n" +
 	"\n" +
@@ -5712,14 +5824,13 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12!\n" +
 	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\x12'\n" +
-	"\x0fattributes_hash\x18\x04 \x01(\x06R\x0eattributesHash\"\xd5\x04\n" +
+	"\x0fattributes_hash\x18\x04 \x01(\x06R\x0eattributesHash\"\xb4\x04\n" +
 	"\bPosition\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x06R\bmemberId\x12\x1f\n" +
 	"\vfirst_index\x18\x03 \x01(\x04R\n" +
-	"firstIndex\x12%\n" +
-	"\x04last\x18\x04 \x01(\v2\x11.raftlog.v1.PlaceR\x04last\x12)\n" +
+	"firstIndex\x12)\n" +
 	"\x06commit\x18\x05 \x01(\v2\x11.raftlog.v1.PlaceR\x06commit\x12-\n" +
 	"\bexecuted\x18\x06 \x01(\v2\x11.raftlog.v1.PlaceR\bexecuted\x12\x1f\n" +
 	"\vneeds_state\x18\a \x01(\bR\n" +
@@ -5732,8 +5843,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x17directory_feature_level\x18\x0f \x01(\rR\x15directoryFeatureLevel\x12*\n" +
 	"\x03cap\x18\x10 \x01(\v2\x18.raftlog.v1.RetentionCapR\x03cap\x12%\n" +
 	"\x04base\x18\x11 \x01(\v2\x11.raftlog.v1.PlaceR\x04base\x12#\n" +
-	"\rlacking_index\x18\x12 \x01(\x04R\flackingIndexJ\x04\b\n" +
-	"\x10\vJ\x04\b\v\x10\fJ\x04\b\x0e\x10\x0f\"\xfb\x03\n" +
+	"\rlacking_index\x18\x12 \x01(\x04R\flackingIndexJ\x04\b\x04\x10\x05J\x04\b\n" +
+	"\x10\vJ\x04\b\v\x10\fJ\x04\b\x0e\x10\x0f\"\xfd\x03\n" +
 	"\bProgress\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12!\n" +
@@ -5744,8 +5855,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\vfirst_index\x18\x06 \x01(\x04R\n" +
 	"firstIndex\x12\x1b\n" +
 	"\tdisk_full\x18\a \x01(\bR\bdiskFull\x12$\n" +
-	"\x0ewake_at_micros\x18\b \x01(\x04R\fwakeAtMicros\x12'\n" +
-	"\x0fparking_version\x18\t \x01(\x04R\x0eparkingVersion\x12\x18\n" +
+	"\x0ewake_at_micros\x18\b \x01(\x04R\fwakeAtMicros\x12)\n" +
+	"\x10parking_proposal\x18\t \x01(\x04R\x0fparkingProposal\x12\x18\n" +
 	"\awatched\x18\n" +
 	" \x01(\bR\awatched\x12\x1f\n" +
 	"\vlast_output\x18\v \x01(\x04R\n" +
@@ -5765,7 +5876,19 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\arefused\x18\x05 \x01(\v2\x18.raftlog.v1.QueryRefusedR\arefused\"T\n" +
 	"\fQueryRefused\x12*\n" +
 	"\x03why\x18\x01 \x01(\x0e2\x18.raftlog.v1.QueryRefusalR\x03why\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage*\x8d\x01\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage*\x87\x01\n" +
+	"\bProposer\x12\x18\n" +
+	"\x14PROPOSER_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12PROPOSER_CONSUMERS\x10\x01\x12\x16\n" +
+	"\x12PROPOSER_SCHEDULES\x10\x02\x12\x1a\n" +
+	"\x16PROPOSER_STATE_MACHINE\x10\x03\x12\x15\n" +
+	"\x11PROPOSER_EXECUTOR\x10\x04*\xad\x01\n" +
+	"\x0fAppendRejection\x12 \n" +
+	"\x1cAPPEND_REJECTION_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18APPEND_REJECTION_BLOCKED\x10\x01\x12\x1a\n" +
+	"\x16APPEND_REJECTION_EARLY\x10\x02\x12\x1f\n" +
+	"\x1bAPPEND_REJECTION_SUPERSEDED\x10\x03\x12\x1d\n" +
+	"\x19APPEND_REJECTION_OUTDATED\x10\x04*\x8d\x01\n" +
 	"\x14ScheduleWalkObstacle\x12&\n" +
 	"\"SCHEDULE_WALK_OBSTACLE_UNSPECIFIED\x10\x00\x12&\n" +
 	"\"SCHEDULE_WALK_OBSTACLE_NOT_INDEXED\x10\x01\x12%\n" +
@@ -5800,236 +5923,239 @@ func file_raftlog_v1_replicator_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_replicator_proto_rawDescData
 }
 
-var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
 var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_raftlog_v1_replicator_proto_goTypes = []any{
-	(ScheduleWalkObstacle)(0),        // 0: raftlog.v1.ScheduleWalkObstacle
-	(QueryRefusal)(0),                // 1: raftlog.v1.QueryRefusal
-	(*ReadOwnResultsRequest)(nil),    // 2: raftlog.v1.ReadOwnResultsRequest
-	(*StateResults)(nil),             // 3: raftlog.v1.StateResults
-	(*HistoryRequest)(nil),           // 4: raftlog.v1.HistoryRequest
-	(*HistoryQuestion)(nil),          // 5: raftlog.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),            // 6: raftlog.v1.HistoryAnswer
-	(*HistoryPart)(nil),              // 7: raftlog.v1.HistoryPart
-	(*ScheduleOperations)(nil),       // 8: raftlog.v1.ScheduleOperations
-	(*ScheduleOperationOutcome)(nil), // 9: raftlog.v1.ScheduleOperationOutcome
-	(*CopiedOperations)(nil),         // 10: raftlog.v1.CopiedOperations
-	(*ReadOwnHistoryRequest)(nil),    // 11: raftlog.v1.ReadOwnHistoryRequest
-	(*DeliverHistoryRequest)(nil),    // 12: raftlog.v1.DeliverHistoryRequest
-	(*DeliverHistoryResponse)(nil),   // 13: raftlog.v1.DeliverHistoryResponse
-	(*ConsumerCall)(nil),             // 14: raftlog.v1.ConsumerCall
-	(*ConsumerCaller)(nil),           // 15: raftlog.v1.ConsumerCaller
-	(*ConsumerAnswer)(nil),           // 16: raftlog.v1.ConsumerAnswer
-	(*HashOperationsRequest)(nil),    // 17: raftlog.v1.HashOperationsRequest
-	(*HashOperationsResponse)(nil),   // 18: raftlog.v1.HashOperationsResponse
-	(*LookUpSubjectsRequest)(nil),    // 19: raftlog.v1.LookUpSubjectsRequest
-	(*LookUpSubjectsResponse)(nil),   // 20: raftlog.v1.LookUpSubjectsResponse
-	(*ReplicateLogRequest)(nil),      // 21: raftlog.v1.ReplicateLogRequest
-	(*NodeHello)(nil),                // 22: raftlog.v1.NodeHello
-	(*Parent)(nil),                   // 23: raftlog.v1.Parent
-	(*Start)(nil),                    // 24: raftlog.v1.Start
-	(*PackedFeed)(nil),               // 25: raftlog.v1.PackedFeed
-	(*TakeSnapshot)(nil),             // 26: raftlog.v1.TakeSnapshot
-	(*Snapshot)(nil),                 // 27: raftlog.v1.Snapshot
-	(*SnapshotChunk)(nil),            // 28: raftlog.v1.SnapshotChunk
-	(*SnapshotKept)(nil),             // 29: raftlog.v1.SnapshotKept
-	(*ReadIndexAnswer)(nil),          // 30: raftlog.v1.ReadIndexAnswer
-	(*Query)(nil),                    // 31: raftlog.v1.Query
-	(*ResultsWanted)(nil),            // 32: raftlog.v1.ResultsWanted
-	(*Leading)(nil),                  // 33: raftlog.v1.Leading
-	(*CommittedParking)(nil),         // 34: raftlog.v1.CommittedParking
-	(*ParkingReport)(nil),            // 35: raftlog.v1.ParkingReport
-	(*ConsumersControl)(nil),         // 36: raftlog.v1.ConsumersControl
-	(*ConsumersCheckpoint)(nil),      // 37: raftlog.v1.ConsumersCheckpoint
-	(*ExpiryReviewRequest)(nil),      // 38: raftlog.v1.ExpiryReviewRequest
-	(*ExpiryReviewResponse)(nil),     // 39: raftlog.v1.ExpiryReviewResponse
-	(*ScheduleBatch)(nil),            // 40: raftlog.v1.ScheduleBatch
-	(*ScheduleBatchFiring)(nil),      // 41: raftlog.v1.ScheduleBatchFiring
-	(*ScheduleBatchCursor)(nil),      // 42: raftlog.v1.ScheduleBatchCursor
-	(*ScheduleBatchResponse)(nil),    // 43: raftlog.v1.ScheduleBatchResponse
-	(*OutputsWanted)(nil),            // 44: raftlog.v1.OutputsWanted
-	(*EmittedOutputs)(nil),           // 45: raftlog.v1.EmittedOutputs
-	(*ReplicateLogResponse)(nil),     // 46: raftlog.v1.ReplicateLogResponse
-	(*VolumeUsage)(nil),              // 47: raftlog.v1.VolumeUsage
-	(*Results)(nil),                  // 48: raftlog.v1.Results
-	(*OperationResult)(nil),          // 49: raftlog.v1.OperationResult
-	(*Place)(nil),                    // 50: raftlog.v1.Place
-	(*Position)(nil),                 // 51: raftlog.v1.Position
-	(*Progress)(nil),                 // 52: raftlog.v1.Progress
-	(*SealHistory)(nil),              // 53: raftlog.v1.SealHistory
-	(*ReadIndexRequest)(nil),         // 54: raftlog.v1.ReadIndexRequest
-	(*QueryAnswer)(nil),              // 55: raftlog.v1.QueryAnswer
-	(*QueryRefused)(nil),             // 56: raftlog.v1.QueryRefused
-	nil,                              // 57: raftlog.v1.CopiedOperations.CutoffsEntry
-	nil,                              // 58: raftlog.v1.HashOperationsResponse.HashesEntry
-	(*ResultHashes)(nil),             // 59: raftlog.v1.ResultHashes
-	(*ConsumerFilter)(nil),           // 60: raftlog.v1.ConsumerFilter
-	(*EraseRequest)(nil),             // 61: raftlog.v1.EraseRequest
-	(*GetErasureRequest)(nil),        // 62: raftlog.v1.GetErasureRequest
-	(*EraseResponse)(nil),            // 63: raftlog.v1.EraseResponse
-	(*MemberErasure)(nil),            // 64: raftlog.v1.MemberErasure
-	(*DeclareConsumerRequest)(nil),   // 65: raftlog.v1.DeclareConsumerRequest
-	(*GetConsumerRequest)(nil),       // 66: raftlog.v1.GetConsumerRequest
-	(*ListConsumersRequest)(nil),     // 67: raftlog.v1.ListConsumersRequest
-	(*DeleteConsumerRequest)(nil),    // 68: raftlog.v1.DeleteConsumerRequest
-	(*PullRequest)(nil),              // 69: raftlog.v1.PullRequest
-	(*AcknowledgeRequest)(nil),       // 70: raftlog.v1.AcknowledgeRequest
-	(*ListQueuesRequest)(nil),        // 71: raftlog.v1.ListQueuesRequest
-	(*RetryQueuesRequest)(nil),       // 72: raftlog.v1.RetryQueuesRequest
-	(*DropOperationsRequest)(nil),    // 73: raftlog.v1.DropOperationsRequest
-	(*ResetConsumerRequest)(nil),     // 74: raftlog.v1.ResetConsumerRequest
-	(*PauseConsumerRequest)(nil),     // 75: raftlog.v1.PauseConsumerRequest
-	(*ResumeConsumerRequest)(nil),    // 76: raftlog.v1.ResumeConsumerRequest
-	(*RedeliverRequest)(nil),         // 77: raftlog.v1.RedeliverRequest
-	(*DeclareConsumerResponse)(nil),  // 78: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 79: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 80: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 81: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 82: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 83: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 84: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 85: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 86: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 87: raftlog.v1.ResetConsumerResponse
-	(*PauseConsumerResponse)(nil),    // 88: raftlog.v1.PauseConsumerResponse
-	(*ResumeConsumerResponse)(nil),   // 89: raftlog.v1.ResumeConsumerResponse
-	(*RedeliverResponse)(nil),        // 90: raftlog.v1.RedeliverResponse
-	(*Condition)(nil),                // 91: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 92: raftlog.v1.OperationTrace
-	(*PrefixExpiry)(nil),             // 93: raftlog.v1.PrefixExpiry
-	(*ExecutorStatus)(nil),           // 94: raftlog.v1.ExecutorStatus
-	(*ArchiverCall)(nil),             // 95: raftlog.v1.ArchiverCall
-	(ExecutionOutcome)(0),            // 96: raftlog.v1.ExecutionOutcome
-	(*RetentionCap)(nil),             // 97: raftlog.v1.RetentionCap
-	(*KeptHistory)(nil),              // 98: raftlog.v1.KeptHistory
-	(*ListParkedRequest)(nil),        // 99: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),  // 100: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),       // 101: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil), // 102: raftlog.v1.ControlExecutionResponse
+	(Proposer)(0),                    // 0: raftlog.v1.Proposer
+	(AppendRejection)(0),             // 1: raftlog.v1.AppendRejection
+	(ScheduleWalkObstacle)(0),        // 2: raftlog.v1.ScheduleWalkObstacle
+	(QueryRefusal)(0),                // 3: raftlog.v1.QueryRefusal
+	(*ReadOwnResultsRequest)(nil),    // 4: raftlog.v1.ReadOwnResultsRequest
+	(*StateResults)(nil),             // 5: raftlog.v1.StateResults
+	(*HistoryRequest)(nil),           // 6: raftlog.v1.HistoryRequest
+	(*HistoryQuestion)(nil),          // 7: raftlog.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),            // 8: raftlog.v1.HistoryAnswer
+	(*HistoryPart)(nil),              // 9: raftlog.v1.HistoryPart
+	(*ScheduleOperations)(nil),       // 10: raftlog.v1.ScheduleOperations
+	(*ScheduleOperationOutcome)(nil), // 11: raftlog.v1.ScheduleOperationOutcome
+	(*CopiedOperations)(nil),         // 12: raftlog.v1.CopiedOperations
+	(*ReadOwnHistoryRequest)(nil),    // 13: raftlog.v1.ReadOwnHistoryRequest
+	(*DeliverHistoryRequest)(nil),    // 14: raftlog.v1.DeliverHistoryRequest
+	(*DeliverHistoryResponse)(nil),   // 15: raftlog.v1.DeliverHistoryResponse
+	(*ConsumerCall)(nil),             // 16: raftlog.v1.ConsumerCall
+	(*ConsumerCaller)(nil),           // 17: raftlog.v1.ConsumerCaller
+	(*ConsumerAnswer)(nil),           // 18: raftlog.v1.ConsumerAnswer
+	(*HashOperationsRequest)(nil),    // 19: raftlog.v1.HashOperationsRequest
+	(*HashOperationsResponse)(nil),   // 20: raftlog.v1.HashOperationsResponse
+	(*LookUpSubjectsRequest)(nil),    // 21: raftlog.v1.LookUpSubjectsRequest
+	(*LookUpSubjectsResponse)(nil),   // 22: raftlog.v1.LookUpSubjectsResponse
+	(*ReplicateLogRequest)(nil),      // 23: raftlog.v1.ReplicateLogRequest
+	(*NodeHello)(nil),                // 24: raftlog.v1.NodeHello
+	(*Parent)(nil),                   // 25: raftlog.v1.Parent
+	(*Start)(nil),                    // 26: raftlog.v1.Start
+	(*PackedFeed)(nil),               // 27: raftlog.v1.PackedFeed
+	(*TakeSnapshot)(nil),             // 28: raftlog.v1.TakeSnapshot
+	(*Snapshot)(nil),                 // 29: raftlog.v1.Snapshot
+	(*SnapshotChunk)(nil),            // 30: raftlog.v1.SnapshotChunk
+	(*SnapshotKept)(nil),             // 31: raftlog.v1.SnapshotKept
+	(*ReadIndexAnswer)(nil),          // 32: raftlog.v1.ReadIndexAnswer
+	(*Query)(nil),                    // 33: raftlog.v1.Query
+	(*ResultsWanted)(nil),            // 34: raftlog.v1.ResultsWanted
+	(*Leading)(nil),                  // 35: raftlog.v1.Leading
+	(*CommittedParking)(nil),         // 36: raftlog.v1.CommittedParking
+	(*ReplicatorProposal)(nil),       // 37: raftlog.v1.ReplicatorProposal
+	(*ProposalAnswer)(nil),           // 38: raftlog.v1.ProposalAnswer
+	(*ConsumersControl)(nil),         // 39: raftlog.v1.ConsumersControl
+	(*ConsumersCheckpoint)(nil),      // 40: raftlog.v1.ConsumersCheckpoint
+	(*ExpiryReviewRequest)(nil),      // 41: raftlog.v1.ExpiryReviewRequest
+	(*ExpiryReviewResponse)(nil),     // 42: raftlog.v1.ExpiryReviewResponse
+	(*ScheduleBatch)(nil),            // 43: raftlog.v1.ScheduleBatch
+	(*ScheduleBatchFiring)(nil),      // 44: raftlog.v1.ScheduleBatchFiring
+	(*ScheduleBatchCursor)(nil),      // 45: raftlog.v1.ScheduleBatchCursor
+	(*OutputsWanted)(nil),            // 46: raftlog.v1.OutputsWanted
+	(*EmittedOutputs)(nil),           // 47: raftlog.v1.EmittedOutputs
+	(*ReplicateLogResponse)(nil),     // 48: raftlog.v1.ReplicateLogResponse
+	(*VolumeUsage)(nil),              // 49: raftlog.v1.VolumeUsage
+	(*Results)(nil),                  // 50: raftlog.v1.Results
+	(*OperationResult)(nil),          // 51: raftlog.v1.OperationResult
+	(*Place)(nil),                    // 52: raftlog.v1.Place
+	(*Position)(nil),                 // 53: raftlog.v1.Position
+	(*Progress)(nil),                 // 54: raftlog.v1.Progress
+	(*SealHistory)(nil),              // 55: raftlog.v1.SealHistory
+	(*ReadIndexRequest)(nil),         // 56: raftlog.v1.ReadIndexRequest
+	(*QueryAnswer)(nil),              // 57: raftlog.v1.QueryAnswer
+	(*QueryRefused)(nil),             // 58: raftlog.v1.QueryRefused
+	nil,                              // 59: raftlog.v1.CopiedOperations.CutoffsEntry
+	nil,                              // 60: raftlog.v1.HashOperationsResponse.HashesEntry
+	(*ResultHashes)(nil),             // 61: raftlog.v1.ResultHashes
+	(*ConsumerFilter)(nil),           // 62: raftlog.v1.ConsumerFilter
+	(*EraseRequest)(nil),             // 63: raftlog.v1.EraseRequest
+	(*GetErasureRequest)(nil),        // 64: raftlog.v1.GetErasureRequest
+	(*EraseResponse)(nil),            // 65: raftlog.v1.EraseResponse
+	(*MemberErasure)(nil),            // 66: raftlog.v1.MemberErasure
+	(*DeclareConsumerRequest)(nil),   // 67: raftlog.v1.DeclareConsumerRequest
+	(*GetConsumerRequest)(nil),       // 68: raftlog.v1.GetConsumerRequest
+	(*ListConsumersRequest)(nil),     // 69: raftlog.v1.ListConsumersRequest
+	(*DeleteConsumerRequest)(nil),    // 70: raftlog.v1.DeleteConsumerRequest
+	(*PullRequest)(nil),              // 71: raftlog.v1.PullRequest
+	(*AcknowledgeRequest)(nil),       // 72: raftlog.v1.AcknowledgeRequest
+	(*ListQueuesRequest)(nil),        // 73: raftlog.v1.ListQueuesRequest
+	(*RetryQueuesRequest)(nil),       // 74: raftlog.v1.RetryQueuesRequest
+	(*DropOperationsRequest)(nil),    // 75: raftlog.v1.DropOperationsRequest
+	(*ResetConsumerRequest)(nil),     // 76: raftlog.v1.ResetConsumerRequest
+	(*PauseConsumerRequest)(nil),     // 77: raftlog.v1.PauseConsumerRequest
+	(*ResumeConsumerRequest)(nil),    // 78: raftlog.v1.ResumeConsumerRequest
+	(*RedeliverRequest)(nil),         // 79: raftlog.v1.RedeliverRequest
+	(*DeclareConsumerResponse)(nil),  // 80: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 81: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 82: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 83: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 84: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 85: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 86: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 87: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 88: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 89: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerResponse)(nil),    // 90: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerResponse)(nil),   // 91: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverResponse)(nil),        // 92: raftlog.v1.RedeliverResponse
+	(*Condition)(nil),                // 93: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 94: raftlog.v1.OperationTrace
+	(*PrefixExpiry)(nil),             // 95: raftlog.v1.PrefixExpiry
+	(*ExecutorStatus)(nil),           // 96: raftlog.v1.ExecutorStatus
+	(*ArchiverCall)(nil),             // 97: raftlog.v1.ArchiverCall
+	(ExecutionOutcome)(0),            // 98: raftlog.v1.ExecutionOutcome
+	(*RetentionCap)(nil),             // 99: raftlog.v1.RetentionCap
+	(*KeptHistory)(nil),              // 100: raftlog.v1.KeptHistory
+	(*ListParkedRequest)(nil),        // 101: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),  // 102: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),       // 103: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil), // 104: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
-	59,  // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
-	5,   // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	60,  // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
-	61,  // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
-	62,  // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
-	61,  // 5: raftlog.v1.HistoryQuestion.withdrawn_settings:type_name -> raftlog.v1.EraseRequest
-	61,  // 6: raftlog.v1.HistoryQuestion.old_imports:type_name -> raftlog.v1.EraseRequest
-	8,   // 7: raftlog.v1.HistoryQuestion.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperations
-	7,   // 8: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
-	10,  // 9: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
-	63,  // 10: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
-	64,  // 11: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
-	9,   // 12: raftlog.v1.HistoryPart.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperationOutcome
-	57,  // 13: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
-	50,  // 14: raftlog.v1.CopiedOperations.source_base:type_name -> raftlog.v1.Place
-	5,   // 15: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	6,   // 16: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
-	15,  // 17: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
-	65,  // 18: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
-	66,  // 19: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
-	67,  // 20: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
-	68,  // 21: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
-	69,  // 22: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
-	70,  // 23: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
-	71,  // 24: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
-	72,  // 25: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
-	73,  // 26: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
-	74,  // 27: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	75,  // 28: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
-	76,  // 29: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
-	77,  // 30: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
-	78,  // 31: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	79,  // 32: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	80,  // 33: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	81,  // 34: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	82,  // 35: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	83,  // 36: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	84,  // 37: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	85,  // 38: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	86,  // 39: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	87,  // 40: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	88,  // 41: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
-	89,  // 42: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
-	90,  // 43: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
-	58,  // 44: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	91,  // 45: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	22,  // 46: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	24,  // 47: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	30,  // 48: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	26,  // 49: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	28,  // 50: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	29,  // 51: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	31,  // 52: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	32,  // 53: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	33,  // 54: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	34,  // 55: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	25,  // 56: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	36,  // 57: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	44,  // 58: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	53,  // 59: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
-	10,  // 60: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
-	23,  // 61: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	50,  // 62: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
-	27,  // 63: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	50,  // 64: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
-	92,  // 65: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	50,  // 66: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	27,  // 67: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	38,  // 68: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
-	43,  // 69: raftlog.v1.ConsumersControl.schedules_settled:type_name -> raftlog.v1.ScheduleBatchResponse
-	93,  // 70: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
-	41,  // 71: raftlog.v1.ScheduleBatch.firings:type_name -> raftlog.v1.ScheduleBatchFiring
-	42,  // 72: raftlog.v1.ScheduleBatch.cursor:type_name -> raftlog.v1.ScheduleBatchCursor
-	0,   // 73: raftlog.v1.ScheduleBatch.obstacle:type_name -> raftlog.v1.ScheduleWalkObstacle
-	51,  // 74: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	52,  // 75: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	54,  // 76: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	28,  // 77: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	55,  // 78: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	48,  // 79: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	94,  // 80: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	35,  // 81: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	37,  // 82: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	4,   // 83: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	45,  // 84: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	39,  // 85: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
-	95,  // 86: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
-	40,  // 87: raftlog.v1.ReplicateLogResponse.schedules:type_name -> raftlog.v1.ScheduleBatch
-	47,  // 88: raftlog.v1.ReplicateLogResponse.volume:type_name -> raftlog.v1.VolumeUsage
-	49,  // 89: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	96,  // 90: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	50,  // 91: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	50,  // 92: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	50,  // 93: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	97,  // 94: raftlog.v1.Position.cap:type_name -> raftlog.v1.RetentionCap
-	50,  // 95: raftlog.v1.Position.base:type_name -> raftlog.v1.Place
-	98,  // 96: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
-	56,  // 97: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	1,   // 98: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	21,  // 99: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	17,  // 100: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	19,  // 101: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	99,  // 102: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	100, // 103: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	14,  // 104: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	11,  // 105: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	12,  // 106: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	2,   // 107: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	46,  // 108: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	18,  // 109: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	20,  // 110: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	101, // 111: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	102, // 112: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	16,  // 113: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	6,   // 114: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	13,  // 115: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	3,   // 116: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	108, // [108:117] is the sub-list for method output_type
-	99,  // [99:108] is the sub-list for method input_type
-	99,  // [99:99] is the sub-list for extension type_name
-	99,  // [99:99] is the sub-list for extension extendee
-	0,   // [0:99] is the sub-list for field type_name
+	61,  // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
+	7,   // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	62,  // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
+	63,  // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
+	64,  // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
+	63,  // 5: raftlog.v1.HistoryQuestion.withdrawn_settings:type_name -> raftlog.v1.EraseRequest
+	63,  // 6: raftlog.v1.HistoryQuestion.old_imports:type_name -> raftlog.v1.EraseRequest
+	10,  // 7: raftlog.v1.HistoryQuestion.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperations
+	9,   // 8: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
+	12,  // 9: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
+	65,  // 10: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
+	66,  // 11: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
+	11,  // 12: raftlog.v1.HistoryPart.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperationOutcome
+	59,  // 13: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
+	52,  // 14: raftlog.v1.CopiedOperations.source_base:type_name -> raftlog.v1.Place
+	7,   // 15: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	8,   // 16: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
+	17,  // 17: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
+	67,  // 18: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
+	68,  // 19: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
+	69,  // 20: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
+	70,  // 21: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
+	71,  // 22: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
+	72,  // 23: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
+	73,  // 24: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
+	74,  // 25: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
+	75,  // 26: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
+	76,  // 27: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
+	77,  // 28: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
+	78,  // 29: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
+	79,  // 30: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
+	80,  // 31: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	81,  // 32: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	82,  // 33: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	83,  // 34: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	84,  // 35: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	85,  // 36: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	86,  // 37: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	87,  // 38: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	88,  // 39: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	89,  // 40: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	90,  // 41: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
+	91,  // 42: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
+	92,  // 43: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
+	60,  // 44: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	93,  // 45: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	24,  // 46: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	26,  // 47: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	32,  // 48: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	28,  // 49: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	30,  // 50: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	31,  // 51: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	33,  // 52: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	34,  // 53: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	35,  // 54: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	36,  // 55: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	27,  // 56: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	39,  // 57: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	46,  // 58: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	55,  // 59: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
+	12,  // 60: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
+	38,  // 61: raftlog.v1.ReplicateLogRequest.answer:type_name -> raftlog.v1.ProposalAnswer
+	25,  // 62: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	52,  // 63: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
+	29,  // 64: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	52,  // 65: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	94,  // 66: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	52,  // 67: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	29,  // 68: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	40,  // 69: raftlog.v1.ReplicatorProposal.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	43,  // 70: raftlog.v1.ReplicatorProposal.firings:type_name -> raftlog.v1.ScheduleBatch
+	47,  // 71: raftlog.v1.ReplicatorProposal.outputs:type_name -> raftlog.v1.EmittedOutputs
+	0,   // 72: raftlog.v1.ProposalAnswer.proposer:type_name -> raftlog.v1.Proposer
+	1,   // 73: raftlog.v1.ProposalAnswer.rejection:type_name -> raftlog.v1.AppendRejection
+	41,  // 74: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
+	95,  // 75: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	44,  // 76: raftlog.v1.ScheduleBatch.firings:type_name -> raftlog.v1.ScheduleBatchFiring
+	45,  // 77: raftlog.v1.ScheduleBatch.cursor:type_name -> raftlog.v1.ScheduleBatchCursor
+	2,   // 78: raftlog.v1.ScheduleBatch.obstacle:type_name -> raftlog.v1.ScheduleWalkObstacle
+	53,  // 79: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	54,  // 80: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	56,  // 81: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	30,  // 82: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	57,  // 83: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	50,  // 84: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	96,  // 85: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	37,  // 86: raftlog.v1.ReplicateLogResponse.proposal:type_name -> raftlog.v1.ReplicatorProposal
+	6,   // 87: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	42,  // 88: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
+	97,  // 89: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
+	49,  // 90: raftlog.v1.ReplicateLogResponse.volume:type_name -> raftlog.v1.VolumeUsage
+	51,  // 91: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	98,  // 92: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	52,  // 93: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	52,  // 94: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	99,  // 95: raftlog.v1.Position.cap:type_name -> raftlog.v1.RetentionCap
+	52,  // 96: raftlog.v1.Position.base:type_name -> raftlog.v1.Place
+	100, // 97: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	58,  // 98: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	3,   // 99: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	23,  // 100: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	19,  // 101: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	21,  // 102: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	101, // 103: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	102, // 104: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	16,  // 105: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	13,  // 106: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	14,  // 107: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	4,   // 108: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	48,  // 109: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	20,  // 110: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	22,  // 111: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	103, // 112: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	104, // 113: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	18,  // 114: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	8,   // 115: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	15,  // 116: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	5,   // 117: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	109, // [109:118] is the sub-list for method output_type
+	100, // [100:109] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -6112,28 +6238,33 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogRequest_Cutoffs)(nil),
 		(*ReplicateLogRequest_FeatureLevel)(nil),
 		(*ReplicateLogRequest_StateSnapshot)(nil),
+		(*ReplicateLogRequest_Answer)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[22].OneofWrappers = []any{
 		(*Start_ResumeFrom)(nil),
-		(*Start_CutTo)(nil),
 		(*Start_WaitUntil)(nil),
 		(*Start_Restore)(nil),
 		(*Start_BeginAfter)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[32].OneofWrappers = []any{}
-	file_raftlog_v1_replicator_proto_msgTypes[34].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[33].OneofWrappers = []any{
+		(*ReplicatorProposal_Checkpoint)(nil),
+		(*ReplicatorProposal_Cutoffs)(nil),
+		(*ReplicatorProposal_Firings)(nil),
+		(*ReplicatorProposal_Outputs)(nil),
+		(*ReplicatorProposal_Parked)(nil),
+	}
+	file_raftlog_v1_replicator_proto_msgTypes[35].OneofWrappers = []any{
 		(*ConsumersControl_Load)(nil),
 		(*ConsumersControl_Begin)(nil),
-		(*ConsumersControl_Committed)(nil),
 		(*ConsumersControl_Full)(nil),
 		(*ConsumersControl_Handover)(nil),
 		(*ConsumersControl_End)(nil),
 		(*ConsumersControl_LogTimeMicros)(nil),
 		(*ConsumersControl_ReviewExpiry)(nil),
-		(*ConsumersControl_SchedulesSettled)(nil),
 		(*ConsumersControl_ClockCorrections)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[38].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[39].OneofWrappers = []any{}
 	file_raftlog_v1_replicator_proto_msgTypes[44].OneofWrappers = []any{
 		(*ReplicateLogResponse_Position)(nil),
 		(*ReplicateLogResponse_Progress)(nil),
@@ -6142,13 +6273,10 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogResponse_Query)(nil),
 		(*ReplicateLogResponse_Results)(nil),
 		(*ReplicateLogResponse_Executor)(nil),
-		(*ReplicateLogResponse_Parking)(nil),
-		(*ReplicateLogResponse_Checkpoint)(nil),
+		(*ReplicateLogResponse_Proposal)(nil),
 		(*ReplicateLogResponse_History)(nil),
-		(*ReplicateLogResponse_Outputs)(nil),
 		(*ReplicateLogResponse_Expiry)(nil),
 		(*ReplicateLogResponse_ArchiverCall)(nil),
-		(*ReplicateLogResponse_Schedules)(nil),
 		(*ReplicateLogResponse_Volume)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[47].OneofWrappers = []any{}
@@ -6157,7 +6285,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_replicator_proto_rawDesc), len(file_raftlog_v1_replicator_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      4,
 			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,

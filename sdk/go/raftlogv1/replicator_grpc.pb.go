@@ -34,7 +34,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-// answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+// answers where to start, and then sends committed operations. All indexes are operation indexes.
 //
 // A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
 // request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
@@ -164,7 +164,7 @@ func (c *replicatorClient) ReadOwnResults(ctx context.Context, in *ReadOwnResult
 // for forward compatibility.
 //
 // For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-// answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+// answers where to start, and then sends committed operations. All indexes are operation indexes.
 //
 // A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
 // request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own

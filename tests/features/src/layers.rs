@@ -32,6 +32,11 @@ fn the_core_has_no_runtime_and_clients_have_no_consensus() {
         ("raftlog-core", "raftlog-raft", "tokio"),
         ("raftlog-history", "raftlog-storage", "tokio"),
         ("raftlog-schedules", "raftlog-replicate-log", "raftlog-consumers"),
+        (
+            "raftlog-expiry-planner",
+            "raftlog-replicate-log",
+            "raftlog-consumers",
+        ),
         ("raftlog-health", "raftlog-proto", "tokio"),
         ("raftlog-raft", "raftlog-time", "raftlog-application"),
         ("raft-operator", "tokio", "raftlog-raft"),

@@ -20,6 +20,7 @@ use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_proto::v1;
+use raftlog_replicate_log::proposal::{LogEnd, ProposalAnswer, ProposalId, ProposalOutcome, ProposedChange};
 use raftlog_replicate_log::{ConsumersControl, ToReplicator};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
@@ -27,7 +28,7 @@ use crate::{FuzzInputChunk, chunks};
 
 /// The kinds of chunks, by their lower three bits.
 pub mod kind {
-    /// A `ReplicateLogRequest` with a `ConsumersControl`.
+    /// A `ReplicateLogRequest` with a `ConsumersControl` or a `ProposalAnswer`.
     pub const CONTROL: u8 = 0;
     /// A value of the consumer [`NAME`](super::NAME) in the table of the next epoch: a byte for the length of the key, the key, and the
     /// value.
@@ -42,6 +43,8 @@ pub mod kind {
     pub const RETAIN: u8 = 5;
     /// The client of the last call has gone.
     pub const CANCEL: u8 = 6;
+    /// The last checkpoint is committed.
+    pub const COMMIT: u8 = 7;
 }
 
 /// The consumer of [`kind::VALUE`].
@@ -57,6 +60,7 @@ const LIMITS: ConsumerLimits = ConsumerLimits {
 
 struct ConsumerFuzzHarness {
     core: ConsumerCore,
+    last_proposal: Option<ProposalId>,
     now: MonotonicTime,
     log: Vec<v1::LoggedOperation>,
     first: OperationIndex,
@@ -80,6 +84,7 @@ pub fn consumers(data: &[u8]) {
 /// Returns the last table.
 pub(crate) fn run(data: &[u8]) -> ReplicatedKvTable {
     let mut fixture = ConsumerFuzzHarness {
+        last_proposal: None,
         core: ConsumerCore::new(LIMITS, 1),
         now: MonotonicTime(1),
         log: Vec::new(),
@@ -118,10 +123,17 @@ impl ConsumerFuzzHarness {
         match chunk.kind & 0x07 {
             kind::CONTROL => {
                 let request = v1::ReplicateLogRequest::decode(bytes.clone()).ok()?;
-                if let ToReplicator::Consumers(control) = ToReplicator::decode(request).ok()? {
-                    self.control(control);
+                match ToReplicator::decode(request).ok()? {
+                    ToReplicator::Consumers(control) => self.control(control),
+                    ToReplicator::Answer(answer) => self.core.answered(&answer),
+                    _ => {}
                 }
             }
+            kind::COMMIT => self.core.answered(&ProposalAnswer {
+                id: self.last_proposal?,
+                outcome: ProposalOutcome::Committed,
+                log_end: LogEnd::default(),
+            }),
             kind::VALUE => {
                 let (length, rest) = bytes.split_first()?;
                 let (key, value) = rest.split_at_checked(usize::from(*length))?;
@@ -229,7 +241,11 @@ impl ConsumerFuzzHarness {
                     self.reads.retain(|read| read.generation != generation)
                 }
                 ConsumerEffect::FilterNarrowed { .. } | ConsumerEffect::Expiry(_) => {}
-                ConsumerEffect::Checkpoint(checkpoint) => {
+                ConsumerEffect::Propose(proposal) => {
+                    self.last_proposal = Some(proposal.id());
+                    let ProposedChange::Checkpoint(checkpoint) = proposal.change else {
+                        continue;
+                    };
                     let is_empty_last = checkpoint.is_last && checkpoint.changes.0.is_empty();
                     assert!(is_empty_last || self.table.accepts(&checkpoint.changes, FeatureLevel::LATEST));
                     self.table.apply(&checkpoint.changes);

@@ -222,10 +222,7 @@ impl ReplicatorFuzzHarness {
             is_erased: false,
             expired_operations: 0,
         };
-        let message = ToReplicator::Feed {
-            operations: vec![operation],
-            commit: index,
-        };
+        let message = ToReplicator::Feed(vec![operation]);
         Some(ReplicatorCoreEvent::Received { stream, message })
     }
 

@@ -286,7 +286,6 @@ events! {
     LeasedAfterPostponement "limits: postponed queue leased again",
     ExtensionWithoutSlot "limits: expired lease found its slot taken",
     Resumed "replicator: resumed",
-    Cut "replicator: cut",
     Waits "replicator: waits for its node",
     FeedHeldBack "replicator: feed held back",
     MachineKilled "fault: state machine killed",
@@ -359,7 +358,7 @@ mod tests {
         let mut both = one.clone();
         both.add(&one);
         assert_eq!(
-            (both.of(CoveragePoint::Elected), both.of(CoveragePoint::Cut)),
+            (both.of(CoveragePoint::Elected), both.of(CoveragePoint::Resumed)),
             (2, 0)
         );
         let table = both.table();

@@ -36,8 +36,9 @@ use raftlog_model::table::{
 };
 use raftlog_planted::plant;
 use raftlog_proto::v1;
+use raftlog_time::milliseconds;
 
-use crate::settings::{DeliveryLimits, DeliveryOrder, ValidatedConsumerSettings, check_name, milliseconds};
+use crate::settings::{DeliveryLimits, DeliveryOrder, ValidatedConsumerSettings, check_name};
 pub use values::{
     PendingDeliveryDelayReduction, PendingFilterUpdate, QueueWaitCause, StoredLease, StoredQueueExtent,
     StoredQueueRow, StoredRetryWait,

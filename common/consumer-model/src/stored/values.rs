@@ -9,11 +9,11 @@ use prost::Message as _;
 use prost::encoding::{decode_varint, encode_varint};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ConsumerFilter;
-use raftlog_time::UnixMicros;
+use raftlog_time::{UnixMicros, milliseconds};
 
 use super::{POSTPONED_QUEUE, QUEUE, ROW_BYTES, WAITING_QUEUE, wait_kind};
 use crate::filter;
-use crate::settings::{DELAY_MAX, LEASE_TIMEOUTS, milliseconds};
+use crate::settings::{DELAY_MAX, LEASE_TIMEOUTS};
 use crate::worker_name::WorkerName;
 
 /// The bits of a stored `blamed` from this one on have the cause of the wait.

@@ -14,7 +14,8 @@ pub struct TimestampedLogPosition {
 }
 
 impl TimestampedLogPosition {
-    pub(crate) fn of(operation: &LogOperation) -> Self {
+    /// The position and the time of an operation.
+    pub fn of(operation: &LogOperation) -> Self {
         let time = operation.attributes.as_ref().map(|attributes| attributes.time);
         Self {
             position: operation.position(),

@@ -72,7 +72,7 @@ impl ReplicatorLog {
     pub fn tick(&mut self, unix_millis: u64) {
         if let Some(age) = self.config.cap.and_then(|cap| cap.age) {
             let dropped = self.dropped();
-            let commit = self.commit.index;
+            let commit = self.commit().index;
             self.compaction.ages.tick(unix_millis, age, dropped, commit);
         }
     }
@@ -96,7 +96,7 @@ impl ReplicatorLog {
             return 0.0;
         };
         let first = self.first_index();
-        let operations = self.commit.index.since(index);
+        let operations = self.commit().index.since(index);
         let distance = DistanceFromTail {
             operations,
             bytes: operations.saturating_mul(self.bytes_per_operation_from(index.max(first))),
@@ -116,7 +116,7 @@ impl ReplicatorLog {
         };
         let before = chunk.range.first - 1;
         let bytes = self.chunks.catalog().bytes_beyond(before) + self.unsealed_bytes();
-        bytes.div_ceil(self.last().index.since(before))
+        bytes.div_ceil(self.commit().index.since(before))
     }
 
     /// The size of the operations that are in no chunk yet. The segments also have some that are.
@@ -127,7 +127,7 @@ impl ReplicatorLog {
     fn retention_inputs(&self) -> LogRetentionInputs {
         let default_bytes = retention::default_bytes(self.compaction.volume_bytes);
         LogRetentionInputs {
-            commit: self.commit.index,
+            commit: self.commit().index,
             expired_through: self.compaction.ages.expired_through(),
             trailing_bytes: self.config.trailing_bytes.unwrap_or(default_bytes),
             room_bytes: self.compaction.room_bytes,

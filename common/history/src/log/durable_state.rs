@@ -33,7 +33,7 @@ pub struct ReplicatorDurableState {
     /// The execution mark, which the glossary calls the progress mark: the last operation that the replicators of leaders have
     /// executed. It is absent if every replicator executes.
     pub mark: Option<OperationPosition>,
-    /// The first operation with attributes, which may be uncommitted or still to come; 0 below feature level 3.
+    /// The first operation with attributes, which may be still to come; 0 below feature level 3.
     pub attributes_from: OperationIndex,
     /// The time of the operation at `commit`; 0 if it has none, or was restored from a snapshot.
     pub commit_time: UnixMicros,

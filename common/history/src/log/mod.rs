@@ -1,4 +1,5 @@
-//! The log of operations: in memory, on disk, and how much of it is kept.
+//! The log of operations: in memory, on disk, and how much of it is kept. It has only committed operations, so it ends at the commit index
+//! and is never truncated.
 
 pub(crate) mod ages;
 pub(crate) mod chain;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_model::ids::OperationIndex;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::{
     DiskError, DiskOpId, DiskOpOutcome, FatalStorageError, Wal, WalAppendTicket, WalEvent,
@@ -57,8 +59,8 @@ const UNEXECUTED_SEGMENTS: u64 = 3;
 /// A failed write or read of a chunk is repeated at every tenth wake-up, which is once a second by default.
 const WAKES_PER_RETRY: u64 = 10;
 
-/// The operations, and how far they are committed, written and compacted. In every state,
-/// `durable base ≤ dropped ≤ base ≤ sealed ≤ commit ≤ last`, and the segments begin at or before the end of the chunks that the state on disk names.
+/// The operations, and how far they are written and compacted. In every state,
+/// `durable base ≤ dropped ≤ base ≤ sealed ≤ commit`, and the segments begin at or before the end of the chunks that the state on disk names.
 #[derive(Debug)]
 pub struct ReplicatorLog {
     config: ReplicatorLogConfig,
@@ -82,7 +84,6 @@ pub struct ReplicatorLog {
     lacks_space_for_chunk: bool,
     reading: PendingDiskReads,
     wakes: u64,
-    /// Its first position is `commit`, except between [`ReplicatorLog::commit_to`] and [`ReplicatorLog::finish_commit`].
     tail: LogTail,
     /// The history may begin after this position; index 0 until it is first compacted. It never decreases. It is ahead
     /// of the base on disk while a compaction is being written.
@@ -93,12 +94,10 @@ pub struct ReplicatorLog {
     base_continues: bool,
     /// See [`ReplicatorDurableState::attributes_from`].
     attributes_from: OperationIndex,
-    /// The last committed operation. It never decreases, and nothing at or below it is replaced.
-    commit: OperationPosition,
     writing: WalWriteState,
     compaction: LogCompactionState,
-    /// The write of a snapshot that replaces the log, and the state in it, whose base is above `commit`.
-    /// Meanwhile the log ends at `commit`, and nothing else is written.
+    /// The write of a snapshot that replaces the log, and the state in it, whose base is above the commit index.
+    /// Meanwhile nothing else is written.
     installing: Option<(WalAppendTicket, ReplicatorDurableState)>,
 }
 
@@ -107,7 +106,6 @@ impl ReplicatorLog {
         config: ReplicatorLogConfig,
         mut wal: Wal<OperationRecord>,
         chunks: ChunkStore,
-        tail: LogTail,
         state: ReplicatorDurableState,
         volume_bytes: u64,
     ) -> Self {
@@ -151,9 +149,11 @@ impl ReplicatorLog {
             dropped: state.base,
             base_continues: state.base_continues,
             attributes_from: state.attributes_from,
-            commit: state.commit,
-            writing: WalWriteState::new(tail.last().index, state),
-            tail,
+            tail: LogTail::at(TimestampedLogPosition {
+                position: state.commit,
+                time: state.commit_time,
+            }),
+            writing: WalWriteState::new(state),
             compaction: LogCompactionState::new(ages.unwrap_or_default(), volume_bytes),
             installing: None,
         }
@@ -165,28 +165,19 @@ impl ReplicatorLog {
         let durable_base = self.writing.durable_base().index;
         let dropped = self.dropped();
         let base = self.base.index;
-        let commit = self.commit.index;
-        let last = self.last().index;
+        let commit = self.commit().index;
         let sealed = self.sealed_through();
         assert!(
-            [durable_base, dropped, base, sealed, commit, last].is_sorted(),
-            "durable base {durable_base} <= dropped {dropped} <= base {base} <= sealed {sealed} <= commit {commit} <= last {last}"
+            [durable_base, dropped, base, sealed, commit].is_sorted(),
+            "durable base {durable_base} <= dropped {dropped} <= base {base} <= sealed {sealed} <= commit {commit}"
         );
         assert!(
             compacted <= self.writing.durable().before_segments().index,
             "the state on disk covers the compacted operation {compacted}"
         );
-        assert_eq!(
-            self.tail.first(),
-            self.commit,
-            "positions are kept from the commit index on"
-        );
         if let Some((_, state)) = &self.installing {
             let snapshot = state.base.index;
-            assert!(
-                last == commit && commit < snapshot,
-                "last {last} == commit {commit} < snapshot {snapshot}"
-            );
+            assert!(commit < snapshot, "commit {commit} < snapshot {snapshot}");
         }
         self.writing.assert_invariants(&self.tail);
     }
@@ -197,14 +188,14 @@ impl ReplicatorLog {
         self.base
     }
 
-    /// The last committed operation.
+    /// The last operation.
     pub fn commit(&self) -> OperationPosition {
-        self.commit
+        self.tail.last()
     }
 
-    /// The last operation, committed or not.
-    pub fn last(&self) -> OperationPosition {
-        self.tail.last()
+    /// The position that the next operation has to continue.
+    pub fn end(&self) -> TimestampedLogPosition {
+        self.tail.end()
     }
 
     /// First index in the log, or the next if the log is empty.
@@ -227,30 +218,19 @@ impl ReplicatorLog {
         self.sealed.map_or(self.base, |sealed| sealed.last).index
     }
 
-    /// The position of an operation at or above the commit index.
-    pub fn position(&self, index: OperationIndex) -> Option<OperationPosition> {
-        self.tail.position(index)
-    }
-
-    /// Like [`ReplicatorLog::position`], with the time.
-    pub fn timed_position(&self, index: OperationIndex) -> Option<&TimestampedLogPosition> {
-        self.tail.timed_position(index)
-    }
-
     /// The log's part of the state that belongs on disk. `cluster`, `member`, `executed` and `mark` are placeholders, which the caller
     /// must replace.
     pub fn durable_state(&self) -> ReplicatorDurableState {
-        let commit = self.timed_position(self.commit.index);
         ReplicatorDurableState {
             cluster: None,
             member: None,
             base: self.base,
-            commit: self.commit,
+            commit: self.commit(),
             executed: self.base,
             ages: self.compaction.ages.times(),
             mark: None,
             attributes_from: self.attributes_from,
-            commit_time: commit.expect("there is always the commit position").time,
+            commit_time: self.end().time,
             base_continues: self.base_continues,
             expiry: Arc::clone(&self.expiry.progress),
             sealed: self.sealed.map(|sealed| SealedHistoryState {
@@ -273,7 +253,7 @@ impl ReplicatorLog {
 
     /// The first operation with attributes; 0 until it is committed.
     pub fn committed_attributes_from(&self) -> OperationIndex {
-        match self.commit.attributes_hash {
+        match self.commit().attributes_hash {
             0 => OperationIndex(0),
             _ => self.attributes_from,
         }
@@ -377,67 +357,50 @@ impl ReplicatorLog {
         !self.keeps_history() && bytes() >= self.unexecuted_bytes_max
     }
 
-    /// Adds the operation after the last. The caller has checked that it continues the log. It commits a hole at once, and then
-    /// [raises the cutoffs](Self::raise_cutoffs).
-    pub fn append(&mut self, operation: LogOperation) {
-        if operation.attributes.is_none() && operation.index >= self.attributes_from {
-            // The entry that raised the feature level was truncated, if there was one.
+    /// Adds committed operations. The caller has checked that they continue the log, and that the last ends a submission or is a hole.
+    /// After holes, it [raises the cutoffs](Self::raise_cutoffs).
+    pub fn append(&mut self, operations: Vec<LogOperation>, effects: &mut dyn ReplicatorLogEffectSink) {
+        for operation in operations {
+            self.append_one(operation, effects);
+        }
+        effects.push(ReplicatorLogEffect::Committed(self.commit().index));
+    }
+
+    fn append_one(&mut self, operation: LogOperation, effects: &mut dyn ReplicatorLogEffectSink) {
+        let index = operation.index;
+        if operation.attributes.is_none() && index >= self.attributes_from {
+            // The state names an operation that was cut off at the start, if it names any.
             self.attributes_from = OperationIndex(0);
-        } else if operation.attributes.is_some() && self.last().attributes_hash == 0 {
+        } else if operation.attributes.is_some() && self.commit().attributes_hash == 0 {
             self.attributes_from = operation.first_index();
         }
         self.writing.operation_added(&operation);
-        self.erasures.pending.note(&operation);
-        self.expiry.uncommitted.note(&operation);
         if self.config.cap.is_some() {
             self.schedules.note(&operation);
         }
         self.add_sealing_debt(&operation);
+        let erasure = ErasureSelection::of(&operation);
+        let expiry = operation.expiry_record();
         self.tail.push(operation);
-    }
-
-    /// Truncates the log from `from` on, which must be above the commit index.
-    pub fn truncate(&mut self, from: OperationIndex, effects: &mut dyn ReplicatorLogEffectSink) {
-        if from > self.last().index {
-            return;
+        if let Some(erasure) = erasure {
+            self.note_erasure(index, erasure);
         }
-        let dropped = self.tail.truncate(from);
-        self.writing.truncated(from, &dropped);
-        self.erasures.pending.truncate(from);
-        self.expiry.uncommitted.truncate(from);
-        self.schedules.truncate(from);
-        effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Truncated {
-            node: self.config.node,
-            from,
-        }));
-    }
-
-    /// Advances the commit index to an operation in the log. The positions before it stay known until
-    /// [`ReplicatorLog::finish_commit`], which spares execution a read from disk.
-    pub fn commit_to(&mut self, index: OperationIndex, effects: &mut dyn ReplicatorLogEffectSink) {
-        assert!(index > self.commit.index, "the commit index never decreases");
-        self.commit = self
-            .position(index)
-            .expect("the log holds the operations that both logs share");
-        self.schedules.commit(index);
-        self.commit_erasures();
-        for warning in self.commit_cutoffs() {
-            effects.push(ReplicatorLogEffect::Notice(warning));
+        if let Some(record) = expiry {
+            self.note_expiry(&record);
+            for unfinished in record.unfinished {
+                effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::UnfinishedExpired {
+                    node: self.config.node,
+                    through: record.cutoffs.get(&unfinished.prefix),
+                    unfinished,
+                    time: self.end().time,
+                }));
+            }
         }
-    }
-
-    /// Forgets the positions before the commit index, and reports that index.
-    pub fn finish_commit(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
-        self.tail.forget_positions_below(self.commit.index);
-        effects.push(ReplicatorLogEffect::Committed {
-            commit: self.commit.index,
-            total: self.last().index,
-        });
     }
 
     /// Whether the operations or `state` differ from the last write.
     fn has_to_write(&self, state: &ReplicatorDurableState) -> bool {
-        !self.is_installing() && self.writing.is_behind(self.last().index, state)
+        !self.is_installing() && self.writing.is_behind(self.commit().index, state)
     }
 
     /// Whether all operations and `state` are on disk.
@@ -617,8 +580,7 @@ impl ReplicatorLog {
         let position = state.base;
         let index = state.base.index;
         self.compaction.ages.reset();
-        self.tail = LogTail::at(position);
-        self.commit = position;
+        self.tail = LogTail::at(position.into());
         self.move_base(position);
         self.dropped = position;
         self.base_continues = false;
@@ -628,7 +590,7 @@ impl ReplicatorLog {
             node,
             index,
         }));
-        self.finish_commit(effects);
+        effects.push(ReplicatorLogEffect::Committed(index));
         Some(position)
     }
 
@@ -655,13 +617,7 @@ impl ReplicatorLog {
 
     /// Begins to replace the log by a snapshot at `position`, which is above the commit index. `state` is the current state, of which
     /// the cluster, the member and `attributes_from` are kept. The log is replaced only when `persisted` returns the position.
-    pub fn install(
-        &mut self,
-        position: OperationPosition,
-        state: &ReplicatorDurableState,
-        effects: &mut dyn ReplicatorLogEffectSink,
-    ) {
-        self.truncate(self.commit.index + 1, effects);
+    pub fn install(&mut self, position: OperationPosition, state: &ReplicatorDurableState) {
         let state = ReplicatorDurableState {
             base: position,
             commit: position,
@@ -677,7 +633,7 @@ impl ReplicatorLog {
             expiry: Arc::clone(&state.expiry),
             ..*state
         };
-        let ticket = self.writing.write_state(&mut self.wal, &state);
+        let ticket = writing::write_state(&mut self.wal, &state);
         self.installing = Some((ticket, state));
     }
 }

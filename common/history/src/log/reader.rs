@@ -6,8 +6,7 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use super::ReplicatorLog;
 use super::request::{DiskReadPurpose, DiskReadRequest};
 
-/// A view of the log. Only committed operations are read from disk, so they are still valid when they arrive;
-/// but the log may have been compacted meanwhile.
+/// A view of the log. It may be compacted while operations are read from disk.
 pub struct ReplicatorLogReader<'a>(pub(super) &'a mut ReplicatorLog);
 
 impl ReplicatorLogReader<'_> {
@@ -23,12 +22,7 @@ impl ReplicatorLogReader<'_> {
 
     /// The commit index.
     pub fn commit(&self) -> OperationIndex {
-        self.0.commit.index
-    }
-
-    /// The last index, committed or not.
-    pub fn last(&self) -> OperationIndex {
-        self.0.tail.last().index
+        self.0.commit().index
     }
 
     /// See [`ReplicatorLogConfig::write_bytes`](crate::ReplicatorLogConfig::write_bytes).
@@ -47,7 +41,12 @@ impl ReplicatorLogReader<'_> {
         index: OperationIndex,
         executed: OperationPosition,
     ) -> Option<OperationPosition> {
-        let known = [OperationPosition::default(), self.0.base, executed];
+        let known = [
+            OperationPosition::default(),
+            self.0.base,
+            executed,
+            self.0.commit(),
+        ];
         let known = known.into_iter().find(|position| position.index == index);
         let in_memory = || {
             self.0
@@ -57,7 +56,7 @@ impl ReplicatorLogReader<'_> {
                 .map(LogOperation::position)
                 .filter(|position| position.index == index)
         };
-        known.or_else(|| self.0.tail.position(index)).or_else(in_memory)
+        known.or_else(in_memory)
     }
 
     /// The operations from `first` on that fit into `bytes_max`, at least one. `None` unless all up to `last`

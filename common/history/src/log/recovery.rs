@@ -1,27 +1,28 @@
-//! Opens a data directory: reads and checks the log, and continues from its end.
+//! Opens a data directory: reads and checks the log, and continues from the commit index of its last state.
+//!
+//! Later operations are cut off, and the node sends them again. A crash has lost their state, so they may be the start of a submission,
+//! or holes without their cutoffs. An earlier release has also written operations that were never committed.
 
 use std::collections::VecDeque;
 
 use anyhow::bail;
 use raftlog_model::ids::{MemberId, NodeNumber, OperationIndex};
+use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::expiry::ExpiryRecord;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 use raftlog_storage::{
-    DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalOptions, WalReplayItem,
+    DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalAppend, WalOptions, WalReplayItem,
 };
 
 use crate::config::ReplicatorLogConfig;
-use crate::effect::ReplicatorLogEffect;
 use crate::log::ReplicatorLog;
 use crate::log::chain::TimestampedLogPosition;
 use crate::log::chunks::ChunkStore;
 use crate::log::durable_state::{NewerStateVersion, ReplicatorDurableState};
-use crate::log::erasure::PendingErasures;
-use crate::log::expiry::UncommittedCutoffs;
 use crate::log::identity::ReplicatorNodeBinding;
 use crate::log::record::OperationRecord;
-use crate::log::schedules::PendingScheduleSettings;
-use crate::log::tail::{LogTail, find_position};
+use crate::log::schedules::{PendingScheduleSettings, is_of_schedule};
 
 /// The state of the log while it is read.
 ///
@@ -35,18 +36,34 @@ struct LogRecoveryState {
     positions: VecDeque<TimestampedLogPosition>,
     /// The first record, until the position before it is known.
     unverified_first: Option<LogOperation>,
-    erasures: PendingErasures,
-    cutoffs: UncommittedCutoffs,
+    /// The erasures, cutoffs and schedules that no state has shown to be committed yet.
+    undecided: VecDeque<LogOperation>,
+    erasures: Vec<(OperationIndex, ErasureSelection)>,
+    expiry_records: Vec<ExpiryRecord>,
     /// `None` without a cap.
     schedules: Option<PendingScheduleSettings>,
-    /// The end of the last hole, or 0. That hole may have been truncated.
-    last_hole: OperationIndex,
     state: ReplicatorDurableState,
     newer_version: Option<NewerStateVersion>,
 }
 
 /// Returns the contents of the data directory, and the last state in its log.
 pub fn open(
+    config: &ReplicatorLogConfig,
+    disk: &mut dyn DiskBackend,
+    random: &mut dyn rand::Rng,
+) -> Result<(ReplicatorNodeBinding, ReplicatorLog, ReplicatorDurableState), StorageOpenError> {
+    let (binding, mut log, state) = read(config, disk, random)?;
+    if log.wal.last_index() > state.commit.index {
+        log.wal.append(WalAppend {
+            truncate_from: Some(state.commit.index + 1),
+            ..WalAppend::default()
+        });
+    }
+    Ok((binding, log, state))
+}
+
+/// Like [`open`], for a log that is only read.
+pub(super) fn read(
     config: &ReplicatorLogConfig,
     disk: &mut dyn DiskBackend,
     random: &mut dyn rand::Rng,
@@ -87,28 +104,19 @@ pub fn open(
     }
     // A lost final batch does no harm: the node sends it again.
     wal.repaired();
-    let state = recovering.state.clone();
-    let erasures = std::mem::take(&mut recovering.erasures);
-    let cutoffs = std::mem::take(&mut recovering.cutoffs);
-    let mut schedules = recovering.schedules.take().unwrap_or_default();
-    schedules.commit(state.commit.index);
-    let has_uncommitted_hole = recovering.last_hole > state.commit.index;
-    let tail = recovering
-        .tail(wal.compacted_through(), recovery.skipped_through.into())
+    recovering
+        .check_ends(wal.compacted_through(), recovery.skipped_through.into())
         .map_err(|problem| StorageOpenError::Corrupt {
             file: format!("{directory}/log-start"),
             offset: 0,
             problem: problem.to_string(),
         })?;
+    let state = recovering.state;
     let chunks = ChunkStore::open(disk, owner, &state)?;
-    let mut log = ReplicatorLog::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
-    log.schedules = schedules;
-    log.recover_erasures(erasures);
-    log.recover_cutoffs(cutoffs);
-    if has_uncommitted_hole {
-        // The crash has lost the state with its cutoffs, so it has to be copied again.
-        log.truncate(state.commit.index + 1, &mut Vec::<ReplicatorLogEffect>::new());
-    }
+    let mut log = ReplicatorLog::recovered(config.clone(), wal, chunks, state.clone(), volume_bytes);
+    log.schedules = recovering.schedules.unwrap_or_default();
+    log.recover_erasures(recovering.erasures);
+    log.recover_cutoffs(&recovering.expiry_records);
     Ok((ReplicatorNodeBinding::new(identity), log, state))
 }
 
@@ -156,11 +164,7 @@ impl LogRecoveryState {
             .is_some()
         {}
         self.unverified_first.take_if(|first| first.index >= from);
-        self.erasures.truncate(from);
-        self.cutoffs.truncate(from);
-        if let Some(schedules) = &mut self.schedules {
-            schedules.truncate(from);
-        }
+        while self.undecided.pop_back_if(|last| last.index >= from).is_some() {}
         Ok(())
     }
 
@@ -177,16 +181,27 @@ impl LogRecoveryState {
             self.positions.extend(previous);
         }
         self.positions.push_back(TimestampedLogPosition::of(operation));
-        self.erasures.note(operation);
-        self.cutoffs.note(operation);
-        if let Some(schedules) = &mut self.schedules {
-            schedules.commit(self.state.commit.index);
-            schedules.note(operation);
+        if ErasureSelection::of(operation).is_some()
+            || operation.expiry_record().is_some()
+            || is_of_schedule(operation)
+        {
+            self.undecided.push_back(operation.clone());
         }
-        if operation.is_hole() {
-            self.last_hole = operation.index;
-        }
+        self.take_committed();
         Ok(())
+    }
+
+    fn take_committed(&mut self) {
+        let commit = self.state.commit.index;
+        while let Some(operation) = self.undecided.pop_front_if(|next| next.index <= commit) {
+            let erasure = ErasureSelection::of(&operation);
+            self.erasures
+                .extend(erasure.map(|erasure| (operation.index, erasure)));
+            self.expiry_records.extend(operation.expiry_record());
+            if let Some(schedules) = &mut self.schedules {
+                schedules.note(&operation);
+            }
+        }
     }
 
     /// The position before `index`, if the state contains it.
@@ -275,6 +290,7 @@ impl LogRecoveryState {
         {
             self.positions.pop_front();
         }
+        self.take_committed();
         Ok(())
     }
 
@@ -285,8 +301,10 @@ impl LogRecoveryState {
         };
         let first = first.position;
         let last = last.position;
-        let found = find_position(&self.positions, position.index);
-        if position.index >= first.index && found.map(|found| found.position) != Some(position) {
+        let found = self
+            .positions
+            .binary_search_by_key(&position.index, |timed| timed.position.index);
+        if position.index >= first.index && !found.is_ok_and(|at| self.positions[at].position == position) {
             bail!(
                 "the {what} index {} in the state does not match the log, which ends at {}",
                 position.index,
@@ -296,15 +314,15 @@ impl LogRecoveryState {
         Ok(())
     }
 
-    /// The end of a log that begins after `compacted_through`, and was read after `skipped_through`.
-    fn tail(
-        mut self,
+    /// Checks a log that begins after `compacted_through`, and was read after `skipped_through`.
+    fn check_ends(
+        &mut self,
         compacted_through: OperationIndex,
         skipped_through: OperationIndex,
-    ) -> anyhow::Result<LogTail> {
+    ) -> anyhow::Result<()> {
         let base = self.state.before_segments();
         let commit = self.state.commit;
-        if let Some(first) = self.unverified_first {
+        if let Some(first) = &self.unverified_first {
             bail!(
                 "the log begins with operation {}, and its predecessor is unknown",
                 first.index
@@ -324,18 +342,14 @@ impl LogRecoveryState {
             };
             self.positions.push_back(last.into());
         }
-        let Some(first) = self
-            .positions
-            .front_mut()
-            .filter(|first| first.position == commit)
-        else {
+        let Some(first) = self.positions.front().filter(|first| first.position == commit) else {
             bail!(
                 "the state has commit index {}, which is not in the log",
                 commit.index
             );
         };
-        first.time = first.time.max(self.state.commit_time);
-        Ok(LogTail::recovered(self.positions))
+        self.state.commit_time = first.time.max(self.state.commit_time);
+        Ok(())
     }
 }
 
@@ -426,9 +440,8 @@ mod tests {
         }
         let commit = recovering.state.commit;
         let through = OperationIndex(compacted_through);
-        let tail = recovering.tail(through, through)?;
-        assert_eq!(tail.position(commit.index), Some(commit));
-        Ok((commit, tail.last().index.0))
+        recovering.check_ends(through, through)?;
+        Ok((commit, recovering.positions.back().unwrap().position.index.0))
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //!
 //! A cluster takes no schedule while it knows of a cap. So there are only those that were set while this member was down.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftlog_model::ids::OperationIndex;
@@ -11,19 +11,9 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::ErasureMask;
 use raftlog_replicate_log::schedule::ScheduleKey;
 
-/// An operation of a schedule.
-#[derive(Debug)]
-struct UncommittedScheduleChange {
-    index: OperationIndex,
-    subject: Box<str>,
-    /// `None` for a marker or a tombstone.
-    setting: Option<ScheduleKey>,
-}
-
 /// The pending schedules among the operations that it was given.
 #[derive(Debug, Default)]
 pub(super) struct PendingScheduleSettings {
-    uncommitted: VecDeque<UncommittedScheduleChange>,
     by_subject: BTreeMap<Box<str>, ScheduleKey>,
     /// The indexes in `by_subject`.
     indexes: BTreeSet<OperationIndex>,
@@ -33,32 +23,15 @@ impl PendingScheduleSettings {
     /// Takes the next operation of the log.
     #[inline]
     pub(super) fn note(&mut self, operation: &LogOperation) {
-        if operation
-            .attributes
-            .as_ref()
-            .is_some_and(|it| it.envelope.is_schedule())
-        {
-            self.uncommitted.push_back(UncommittedScheduleChange {
-                index: operation.index,
-                subject: operation.subject().into(),
-                setting: ScheduleKey::of(operation),
-            });
+        if !is_of_schedule(operation) {
+            return;
         }
-    }
-
-    pub(super) fn truncate(&mut self, from: OperationIndex) {
-        while self.uncommitted.pop_back_if(|last| last.index >= from).is_some() {}
-    }
-
-    pub(super) fn commit(&mut self, commit: OperationIndex) {
-        while let Some(change) = self.uncommitted.pop_front_if(|next| next.index <= commit) {
-            if let Some(replaced) = self.by_subject.remove(&change.subject) {
-                self.indexes.remove(&replaced.index);
-            }
-            if let Some(setting) = change.setting {
-                self.by_subject.insert(change.subject, setting);
-                self.indexes.insert(setting.index);
-            }
+        if let Some(replaced) = self.by_subject.remove(operation.subject()) {
+            self.indexes.remove(&replaced.index);
+        }
+        if let Some(setting) = ScheduleKey::of(operation) {
+            self.by_subject.insert(operation.subject().into(), setting);
+            self.indexes.insert(setting.index);
         }
     }
 
@@ -76,4 +49,13 @@ impl PendingScheduleSettings {
     pub(super) fn first_after(&self, index: OperationIndex) -> Option<OperationIndex> {
         self.indexes.range(index + 1..).next().copied()
     }
+}
+
+/// Whether the operation sets or cancels a schedule, or marks it as fired.
+#[inline]
+pub(super) fn is_of_schedule(operation: &LogOperation) -> bool {
+    operation
+        .attributes
+        .as_ref()
+        .is_some_and(|it| it.envelope.is_schedule())
 }

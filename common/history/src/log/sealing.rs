@@ -147,7 +147,7 @@ impl ReplicatorLog {
         } else {
             sealed_through
         };
-        plant!(KeptBeforeFsync, let kept_through = self.commit.index);
+        plant!(KeptBeforeFsync, let kept_through = self.commit().index);
         Some(RetainedHistory {
             kept_through,
             sealed_through,

@@ -18,16 +18,13 @@ use crate::effect::{ReplicatorLogEffect, ReplicatorLogEffectSink};
 /// estimates memory and not bytes on disk.
 #[derive(Debug)]
 pub struct WalWriteState {
-    /// The last operation that was passed to the WAL. A truncation lowers it.
+    /// The last operation that was passed to the WAL.
     appended: OperationIndex,
-    /// The WAL has different operations from here on, which the next write truncates. If present, it is
-    /// `appended + 1`.
-    truncate_from: Option<OperationIndex>,
     /// The last state that was passed to the WAL.
     state_written: ReplicatorDurableState,
     /// Pending writes, in the order of their tickets. None goes beyond `appended`.
     in_flight: VecDeque<InFlightWalWrite>,
-    /// The last operation on disk. A truncation lowers it. All later operations are in memory.
+    /// The last operation on disk. All later operations are in memory.
     persisted: OperationIndex,
     /// The state on disk. Its executed position is ahead of the executor after that has lost state, or has gone back to
     /// the execution mark.
@@ -51,10 +48,10 @@ struct InFlightWalWrite {
 }
 
 impl WalWriteState {
-    pub(super) fn new(last: OperationIndex, state: ReplicatorDurableState) -> Self {
+    pub(super) fn new(state: ReplicatorDurableState) -> Self {
+        let last = state.commit.index;
         Self {
             appended: last,
-            truncate_from: None,
             in_flight: VecDeque::new(),
             persisted: last,
             durable: state.clone(),
@@ -74,10 +71,6 @@ impl WalWriteState {
         assert!(
             [executed, persisted, appended, last].is_sorted(),
             "durable executed {executed} <= persisted {persisted} <= appended {appended} <= last {last}"
-        );
-        assert!(
-            self.truncate_from.is_none_or(|from| from - 1 == appended),
-            "a truncation starts after the appended operations"
         );
         let bytes = [self.unwritten_bytes, self.unpersisted_bytes, tail.recent_bytes()];
         assert!(
@@ -133,9 +126,9 @@ impl WalWriteState {
         self.unwritten_bytes
     }
 
-    /// Whether the WAL has yet to get operations up to `last`, a truncation, or `state`.
+    /// Whether the WAL has yet to get operations up to `last`, or `state`.
     pub(super) fn is_behind(&self, last: OperationIndex, state: &ReplicatorDurableState) -> bool {
-        self.appended < last || self.truncate_from.is_some() || self.state_written != *state
+        self.appended < last || self.state_written != *state
     }
 
     /// Asks for a wake-up, unless one is pending.
@@ -160,34 +153,12 @@ impl WalWriteState {
         self.unpersisted_bytes += operation.weight();
     }
 
-    /// The log was truncated from `from` on. `dropped` are the operations among them that were in memory.
-    pub(super) fn truncated(&mut self, from: OperationIndex, dropped: &[LogOperation]) {
-        let weight_above = |index| -> usize {
-            dropped
-                .iter()
-                .filter(|operation| operation.index > index)
-                .map(LogOperation::weight)
-                .sum()
-        };
-        self.unwritten_bytes -= weight_above(self.appended);
-        self.unpersisted_bytes -= weight_above(self.persisted);
-        if from <= self.appended {
-            // An earlier truncation starts above the appended operations, and so above this index.
-            self.truncate_from = Some(from);
-            self.appended = from - 1;
-        }
-        self.persisted = self.persisted.min(from - 1);
-        for written in &mut self.in_flight {
-            written.through = written.through.min(from - 1);
-        }
-    }
-
     /// A snapshot on disk has replaced the log.
     pub(super) fn restored(&mut self, state: ReplicatorDurableState) {
         *self = Self {
             full: self.full,
             awaits_wake: self.awaits_wake,
-            ..Self::new(state.base.index, state)
+            ..Self::new(state)
         };
     }
 
@@ -204,48 +175,27 @@ impl WalWriteState {
         if state.attributes_from != self.state_written.attributes_from {
             self.write_attributes_from(wal, state.attributes_from);
         }
-        let truncate_from = self.truncate_from.take();
-        if truncate_from.is_some() || first <= last {
-            let records = match tail.range(first, last) {
-                Some(unwritten) => unwritten.cloned().map(OperationRecord).collect(),
-                None if first > last => Vec::new(),
-                None => panic!("operations {first} to {last} are not on disk and not in memory"),
-            };
+        if first <= last {
+            let unwritten = tail
+                .range(first, last)
+                .expect("operations that are not on disk are in memory");
             let ticket = wal.append(WalAppend {
-                truncate_from,
-                records,
-                state: None,
+                records: unwritten.cloned().map(OperationRecord).collect(),
+                ..WalAppend::default()
             });
             self.track_write(ticket, last, None);
         }
-        let ticket = wal.append(WalAppend {
-            state: Some(state.encode()),
-            ..WalAppend::default()
-        });
+        let ticket = write_state(wal, &state);
         self.track_write(ticket, last, Some(state));
     }
 
     /// Records where attributes begin, before any operation has them. So no crash loses that index.
-    fn write_attributes_from(&mut self, wal: &mut Wal<OperationRecord>, attributes_from: OperationIndex) {
+    fn write_attributes_from(&self, wal: &mut Wal<OperationRecord>, attributes_from: OperationIndex) {
         let state = ReplicatorDurableState {
             attributes_from,
             ..self.state_written.clone()
         };
-        self.write_state(wal, &state);
-    }
-
-    /// Writes a state together with the pending truncation: a single write is either
-    /// complete after a crash, or missing.
-    pub(super) fn write_state(
-        &mut self,
-        wal: &mut Wal<OperationRecord>,
-        state: &ReplicatorDurableState,
-    ) -> WalAppendTicket {
-        wal.append(WalAppend {
-            truncate_from: self.truncate_from.take(),
-            records: Vec::new(),
-            state: Some(state.encode()),
-        })
+        write_state(wal, &state);
     }
 
     fn track_write(
@@ -281,4 +231,12 @@ impl WalWriteState {
             self.in_flight.pop_front();
         }
     }
+}
+
+/// A single write is either complete after a crash, or missing.
+pub(super) fn write_state(wal: &mut Wal<OperationRecord>, state: &ReplicatorDurableState) -> WalAppendTicket {
+    wal.append(WalAppend {
+        state: Some(state.encode()),
+        ..WalAppend::default()
+    })
 }

@@ -10,7 +10,7 @@ mod request;
 mod tests;
 
 pub use firing::firing_of;
-pub use raftlog_model::schedule::{ScheduleFiring, ScheduleFiringOutcome, ScheduleUse};
+pub use raftlog_model::schedule::{ScheduleFiring, ScheduleUse};
 pub use raftlog_proto::schedule::{
     InvalidScheduleSubject, SCHEDULE_AHEAD_MAX, SCHEDULE_PREFIX, SCHEDULED_BY_HEADER, SCHEDULES_SUPPORTED,
     ScheduleSubject, ScheduleTime, owning_subject,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use raftlog_consumer_model::calls::{ConsumerRejection, Response};
-use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
+use raftlog_expiry_planner::ExpiryEffect;
+use raftlog_replicate_log::proposal::ReplicatorProposal;
 
 use crate::api::ConsumerCallId;
-use crate::expiry::ExpiryEffect;
 use crate::read::{ConsumerGeneration, ConsumerReadRequest};
 
 /// An effect that the driver has to perform.
@@ -19,8 +19,8 @@ pub enum ConsumerEffect {
     Read(ConsumerReadRequest),
     /// Abandon the reads of this generation, whose results are no longer needed.
     CancelReads(ConsumerGeneration),
-    /// Send this checkpoint to the node, which appends it to the log.
-    Checkpoint(ConsumerStateDeltaCheckpoint),
+    /// Send this checkpoint or these cutoffs to the node, and pass its answer to [`ConsumerCore::answered`](crate::ConsumerCore::answered).
+    Propose(ReplicatorProposal),
     /// Act for the expiry of operations.
     Expiry(ExpiryEffect),
     /// Log that subjects or prefixes were removed from a filter.

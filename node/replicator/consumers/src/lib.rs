@@ -32,7 +32,6 @@ mod api;
 mod consumer;
 mod effect;
 mod epoch;
-mod expiry;
 mod log_clock;
 mod owner;
 mod pool;
@@ -43,13 +42,15 @@ use std::time::Duration;
 
 use raftlog_consumer_model::calls::{ConsumerRejection, Response};
 use raftlog_consumer_model::stored;
+use raftlog_expiry_planner::{ExpiryContext, ExpiryQueryId, ExpiryQueryResult};
 use raftlog_model::clock::ClockCorrections;
 use raftlog_model::codec::LogDecodeError;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::ReplicatedKvTable;
 use raftlog_planted::plant;
 use raftlog_replicate_log::ConsumersControl;
-use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryReviewRequest};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::proposal::ProposalAnswer;
 use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -58,9 +59,6 @@ pub use api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId};
 use consumer::views::stored::StoredConsumerView;
 pub use effect::ConsumerEffect;
 use epoch::ConsumerLeaderEpochState;
-pub use expiry::{
-    ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex,
-};
 use log_clock::LogClock;
 pub use read::{
     ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
@@ -113,11 +111,7 @@ struct ConsumerContext {
     pool_used: usize,
     /// The last committed `$erase` operation, or 0.
     last_erasure: OperationIndex,
-    /// The cutoffs that the reads of this replicator obey.
-    cutoffs: Arc<ExpiryCutoffs>,
-    /// The node's latest request, until its review begins.
-    expiry_request: Option<Arc<ExpiryReviewRequest>>,
-    last_expiry_query: ExpiryQueryId,
+    expiry: ExpiryContext,
     /// The node reports the log time before each epoch.
     log_clock: LogClock,
     clock_corrections: ClockCorrections,
@@ -164,9 +158,7 @@ impl ConsumerCore {
             last_generation: 0,
             pool_used: 0,
             last_erasure: OperationIndex(0),
-            cutoffs: Arc::default(),
-            expiry_request: None,
-            last_expiry_query: ExpiryQueryId::default(),
+            expiry: ExpiryContext::default(),
             log_clock: LogClock::default(),
             clock_corrections: ClockCorrections::default(),
             called_at: MonotonicTime::default(),
@@ -211,15 +203,21 @@ impl ConsumerCore {
             (ConsumersControl::End, _) => {
                 self.end_epoch();
                 self.context.clock_corrections = ClockCorrections::default();
-                self.context.expiry_request = None;
+                self.context.expiry.request = None;
             }
-            (ConsumersControl::ReviewExpiry(request), _) => self.context.expiry_request = Some(request),
-            (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(&mut self.context),
+            (ConsumersControl::ReviewExpiry(request), _) => self.context.expiry.request = Some(request),
             (ConsumersControl::Full(is_full), Some(epoch)) => epoch.set_full(is_full),
             (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(),
-            (ConsumersControl::SchedulesSettled(_), _) | (_, None) => {}
+            (ConsumersControl::Full(_) | ConsumersControl::Handover, None) => {}
         }
         Ok(())
+    }
+
+    /// Takes an answer of the node, and ignores it unless it is for the last [`ConsumerEffect::Propose`].
+    pub fn answered(&mut self, answer: &ProposalAnswer) {
+        if let Some(epoch) = &mut self.epoch {
+            epoch.answered(answer, &mut self.context);
+        }
     }
 
     /// Ends the current epoch, if any. Returns the table that was loaded for the next.
@@ -347,15 +345,15 @@ impl ConsumerCore {
 
     /// Takes the cutoffs of the replicator. The driver calls this before a poll whose commit index includes their `$expire` operation.
     pub fn cutoffs_committed(&mut self, now: MonotonicTime, cutoffs: &Arc<ExpiryCutoffs>) {
-        if !Arc::ptr_eq(cutoffs, &self.context.cutoffs) {
-            let earlier = std::mem::replace(&mut self.context.cutoffs, Arc::clone(cutoffs));
+        if !Arc::ptr_eq(cutoffs, &self.context.expiry.cutoffs) {
+            let earlier = std::mem::replace(&mut self.context.expiry.cutoffs, Arc::clone(cutoffs));
             if let Some(epoch) = &mut self.epoch {
                 epoch.apply_cutoffs(now, &earlier, &mut self.context);
             }
         }
     }
 
-    /// Takes the result of an [`ExpiryEffect::Query`].
+    /// Takes the result of an [`ExpiryEffect::Query`](raftlog_expiry_planner::ExpiryEffect::Query).
     pub fn expiry_query_completed(
         &mut self,
         now: MonotonicTime,
@@ -372,7 +370,9 @@ impl ConsumerCore {
         if let Some(epoch) = &mut self.epoch {
             epoch.poll(now, commit, &mut self.context);
         }
-        std::mem::take(&mut self.context.effects)
+        let ConsumerContext { effects, expiry, .. } = &mut self.context;
+        effects.extend(expiry.effects.drain(..).map(ConsumerEffect::Expiry));
+        std::mem::take(effects)
     }
 
     /// When to poll again without an event. New commits need no poll, because a [`ConsumerReadPurpose::Scan`] waits for them.

@@ -5,9 +5,9 @@ use std::fmt;
 use bytes::Bytes;
 use raftlog_history::TooManyPendingError;
 use raftlog_model::ids::{ClusterId, NodeNumber, OperationIndex, Term};
+use raftlog_replicate_log::proposal::ReplicatorProposal;
 use raftlog_replicate_log::{
-    LogOperation, NotExecutedReason, OperationPosition, ParkedOperationsReport, ReplicatorStreamId,
-    StateMachineOutputBatch,
+    LogOperation, NotExecutedReason, OperationPosition, ReplicatorStreamId, StateMachineOutputBatch,
 };
 use raftlog_storage::{DataFileName, DiskIoOp, DiskOpId};
 use raftlog_time::UnixMicros;
@@ -24,8 +24,8 @@ use crate::snapshot_header::STATE_HEADER_BYTES;
 pub enum ExecutionEffect {
     /// Execute this operation on the disk, after the earlier ones.
     Disk(DiskOpId, DiskIoOp),
-    /// Send the node the parked set. Only the latest matters.
-    Parking(ReplicatorStreamId, ParkedOperationsReport),
+    /// Propose the parked set to the node.
+    Propose(ReplicatorStreamId, ReplicatorProposal),
     /// Send this request to the executor.
     Request(ExecutorRequest),
     /// Print this line.

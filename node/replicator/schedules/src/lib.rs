@@ -1,8 +1,12 @@
 //! Finds the schedules that are due, for the leader's node to append. This is a core of its own, which shares only the epochs with consumers.
 //!
 //! The **walk** goes through the keys of settings in **rounds**. A round takes the log time and the end of the log from the node's last
-//! response. It waits until that end is indexed, visits the next due keys, reads the settings that are still pending, and sends a batch.
-//! Between rounds, no schedule is in memory.
+//! answer. It waits until that end is indexed, visits the next due keys, reads the settings that are still pending, and proposes a batch.
+//!
+//! Invariants:
+//!
+//! - No pending schedule has a key before the position of the walk, unless it is held for a wrong clock.
+//! - One query or proposal is open at a time. So between rounds, no schedule is in memory.
 
 mod cursor;
 mod held;
@@ -13,6 +17,7 @@ mod walk;
 use std::time::Duration;
 
 use raftlog_replicate_log::ConsumersControl;
+use raftlog_replicate_log::proposal::ProposalAnswer;
 use raftlog_replicate_log::schedule_batch::BATCH_FIRINGS_MAX;
 use raftlog_time::MonotonicTime;
 
@@ -78,8 +83,14 @@ impl ScheduleWalker {
                 *walk = Some(EpochScheduleWalk::begin(now, *epoch, self.limits));
             }
             (ConsumersControl::End, walk) => *walk = None,
-            (ConsumersControl::SchedulesSettled(outcome), Some(walk)) => walk.batch_settled(now, *outcome),
             _ => {}
+        }
+    }
+
+    /// Takes an answer of the node, and ignores it unless it is for the last [`ScheduleEffect::Propose`].
+    pub fn answered(&mut self, now: MonotonicTime, answer: &ProposalAnswer) {
+        if let Some(walk) = &mut self.walk {
+            walk.answered(now, answer);
         }
     }
 
@@ -92,11 +103,11 @@ impl ScheduleWalker {
         }
     }
 
-    /// The next effect. No other follows before its result or response, unless the epoch ends.
+    /// The next effect. No other follows before its result or answer, unless the epoch ends.
     pub fn poll(&mut self, now: MonotonicTime) -> Option<ScheduleEffect> {
         let walk = self.walk.as_mut().filter(|_| self.has_schedules)?;
         Some(match walk.poll(now)? {
-            ScheduleWalkRequest::Batch(batch) => ScheduleEffect::Send(batch),
+            ScheduleWalkRequest::Batch(batch) => ScheduleEffect::Propose(walk.propose(batch)),
             ScheduleWalkRequest::Query(query) => {
                 self.last_query.0 += 1;
                 ScheduleEffect::Query(self.last_query, query)

@@ -3,8 +3,8 @@
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ScheduleWalkObstacle;
 use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::proposal::ReplicatorProposal;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
-use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_time::UnixMicros;
 
 /// An effect that the driver has to perform. It replaces the previous effect, if that is still in progress.
@@ -12,8 +12,9 @@ use raftlog_time::UnixMicros;
 pub enum ScheduleEffect {
     /// Pass the result to [`ScheduleWalker::query_completed`](super::ScheduleWalker::query_completed).
     Query(ScheduleQueryId, ScheduleQuery),
-    /// Send the batch to the node. It may be lost only with the stream.
-    Send(DueScheduleBatch),
+    /// Send this batch to the node, and pass its answer to [`ScheduleWalker::answered`](super::ScheduleWalker::answered). It may be lost
+    /// only with the stream.
+    Propose(ReplicatorProposal),
 }
 
 /// The number of a query within its process.

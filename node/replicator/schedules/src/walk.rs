@@ -1,7 +1,8 @@
 //! The rounds of one epoch.
 //!
-//! The walk passes a schedule as soon as the node has settled it, without waiting for the commit. That is safe because the node takes
-//! batches only in the term of their epoch: a later cursor follows the firing in the same log, and cannot be committed without it.
+//! The walk passes a schedule once the node has answered that its firing is committed or superseded. The operation that supersedes it may
+//! be uncommitted. That is safe because the node takes batches only in the term of their epoch: a later cursor follows that operation in
+//! the same log, and cannot be committed without it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,8 +12,11 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::ScheduleWalkObstacle;
 use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::proposal::{
+    LogEnd, ProposalAnswer, ProposalId, ProposalOutcome, ProposedChange, ReplicatorProposal,
+};
 use raftlog_replicate_log::schedule::{ScheduleFiring, ScheduleKey, firing_of};
-use raftlog_replicate_log::schedule_batch::{DueScheduleBatch, DueScheduleBatchOutcome};
+use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::ScheduleWalkLimits;
@@ -61,6 +65,9 @@ struct ScheduleRoundPlan {
 #[derive(Debug)]
 pub(crate) struct EpochScheduleWalk {
     epoch: u64,
+    last_proposal: u64,
+    /// The proposal that has no answer yet.
+    unanswered: Option<ProposalId>,
     limits: ScheduleWalkLimits,
     phase: ScheduleWalkPhase,
     /// The request that the next poll returns.
@@ -85,6 +92,8 @@ impl EpochScheduleWalk {
     pub(crate) fn begin(now: MonotonicTime, epoch: u64, limits: ScheduleWalkLimits) -> Self {
         Self {
             epoch,
+            last_proposal: 0,
+            unanswered: None,
             limits,
             phase: ScheduleWalkPhase::PausedUntil(now),
             request: None,
@@ -118,13 +127,33 @@ impl EpochScheduleWalk {
         Some(ScheduleWalkRequest::Batch(batch))
     }
 
-    pub(crate) fn batch_settled(&mut self, now: MonotonicTime, outcome: DueScheduleBatchOutcome) {
+    pub(crate) fn propose(&mut self, batch: DueScheduleBatch) -> ReplicatorProposal {
+        assert_eq!(self.unanswered, None, "one proposal is open at a time");
+        self.last_proposal += 1;
+        let proposal = ReplicatorProposal {
+            epoch: self.epoch,
+            number: self.last_proposal,
+            change: ProposedChange::Firings(batch),
+        };
+        self.unanswered = Some(proposal.id());
+        proposal
+    }
+
+    pub(crate) fn answered(&mut self, now: MonotonicTime, answer: &ProposalAnswer) {
+        if self.unanswered.take_if(|id| *id == answer.id).is_none() {
+            return;
+        }
         match self.pause(now) {
-            ScheduleWalkPhase::AwaitsTime => self.begin_round(now, outcome),
+            ScheduleWalkPhase::AwaitsTime => self.begin_round(now, answer.log_end),
             ScheduleWalkPhase::AwaitsOutcome(plan) => {
                 plant!(WalkPassesRejected, return self.finish_round(&plan));
-                if let Some(unsettled) = plan.keys.get(outcome.settled) {
-                    self.cursor.advance(*unsettled, outcome.settled);
+                let settled = match answer.outcome {
+                    ProposalOutcome::Committed => plan.keys.len(),
+                    ProposalOutcome::PartlyCommitted(firings, _) => firings,
+                    ProposalOutcome::Rejected(_) => 0,
+                };
+                if let Some(unsettled) = plan.keys.get(settled) {
+                    self.cursor.advance(*unsettled, settled);
                     self.key_count = self.key_count.div_ceil(KEYS_FACTOR);
                     return;
                 }
@@ -132,7 +161,7 @@ impl EpochScheduleWalk {
                 if plan.has_backlog {
                     let firings = plan.keys.len() as u64;
                     self.turn = Some(WriterTurn::after(self.round_began, self.through, firings));
-                    self.begin_round(now, outcome);
+                    self.begin_round(now, answer.log_end);
                 }
             }
             phase => self.phase = phase,
@@ -195,13 +224,13 @@ impl EpochScheduleWalk {
         )
     }
 
-    fn begin_round(&mut self, now: MonotonicTime, outcome: DueScheduleBatchOutcome) {
-        self.time = outcome.time;
-        self.corrections = outcome.corrections;
+    fn begin_round(&mut self, now: MonotonicTime, log_end: LogEnd) {
+        self.time = log_end.time;
+        self.corrections = log_end.corrections;
         if std::mem::take(&mut self.has_caught_up) {
             self.cursor.release(self.time, &self.corrections);
         }
-        self.through = outcome.last_index;
+        self.through = log_end.index;
         let last = self.through;
         let first = self.cursor.first_unseen().unwrap_or(last);
         if first <= last {
@@ -325,7 +354,6 @@ impl EpochScheduleWalk {
 
     fn batch_of(&self, firings: Vec<ScheduleFiring>) -> DueScheduleBatch {
         DueScheduleBatch {
-            epoch: self.epoch,
             read_through: self.through,
             firings,
             cursor: None,

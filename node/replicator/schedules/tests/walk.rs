@@ -8,10 +8,12 @@ use bytes::Bytes;
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_model::clock::{ClockCorrections, LogTimeError};
 use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_replicate_log::proposal::{
+    AppendRejection, LogEnd, ProposalAnswer, ProposalOutcome, ProposedChange, ReplicatorProposal,
+};
 use raftlog_replicate_log::schedule::{
     CURSOR_SUBJECT, ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSetting, ScheduleTime,
 };
-use raftlog_replicate_log::schedule_batch::{DueScheduleBatch, DueScheduleBatchOutcome};
 use raftlog_replicate_log::{ConsumersControl, LogOperation};
 use raftlog_schedules::{
     ScheduleEffect, ScheduleQuery, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
@@ -129,14 +131,23 @@ impl ScheduleWalkFixture {
                 let result = self.run_query(query);
                 self.walker.query_completed(self.now, id, result);
             }
-            Some(ScheduleEffect::Send(batch)) => self.settle(batch),
+            Some(ScheduleEffect::Propose(proposal)) => self.settle(proposal),
             None => assert!(self.walker.deadline() > self.now),
         }
     }
 
-    fn settle(&mut self, batch: DueScheduleBatch) {
+    fn settle(&mut self, proposal: ReplicatorProposal) {
+        let id = proposal.id();
+        let ProposedChange::Firings(batch) = proposal.change else {
+            panic!("{proposal:?}")
+        };
         assert!(batch.firings.len() <= LIMITS.firings_max);
         let settled = batch.firings.len().min(self.accepted_max);
+        let outcome = if settled == batch.firings.len() {
+            ProposalOutcome::Committed
+        } else {
+            ProposalOutcome::ended_by(AppendRejection::Blocked, settled)
+        };
         let firings = batch
             .firings
             .into_iter()
@@ -147,13 +158,13 @@ impl ScheduleWalkFixture {
                 self.append(envelope.subject(), data);
             }
         }
-        let response = ConsumersControl::SchedulesSettled(DueScheduleBatchOutcome {
-            settled,
+        let log_end = LogEnd {
+            index: OperationIndex(self.log.len() as u64),
             time: self.time,
-            last_index: OperationIndex(self.log.len() as u64),
             corrections: self.corrections,
-        });
-        self.walker.control(self.now, &response);
+        };
+        self.walker
+            .answered(self.now, &ProposalAnswer { id, outcome, log_end });
     }
 
     fn at(&self, index: OperationIndex) -> &LogOperation {

@@ -12,10 +12,10 @@ use raftlog_history::{
     TooManyPendingError,
 };
 use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_replicate_log::proposal::ReplicatorProposal;
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{
-    LogOperation, OperationPosition, ParkedOperationsReport, ReplicatorPosition, ReplicatorProgress,
-    ReplicatorStreamId, StateMachineOutputBatch,
+    LogOperation, OperationPosition, ReplicatorPosition, ReplicatorProgress, ReplicatorStreamId,
 };
 use raftlog_storage::{DiskIoOp, DiskOpId};
 use thiserror::Error;
@@ -37,10 +37,8 @@ pub enum ReplicatorCoreEffect {
     Position(ReplicatorStreamId, ReplicatorPosition),
     /// Send the progress to the node. Only the latest progress matters.
     Progress(ReplicatorStreamId, ReplicatorProgress),
-    /// Send the node the parked set. Only the latest matters.
-    Parking(ReplicatorStreamId, ParkedOperationsReport),
-    /// Send the node the outputs that it requested.
-    Outputs(ReplicatorStreamId, StateMachineOutputBatch),
+    /// Send the node this proposal, in place of an earlier one of its proposer that was not sent yet.
+    Propose(ReplicatorStreamId, ReplicatorProposal),
     /// Send the node the snapshot that it requested. Only the latest snapshot matters.
     Snapshot(ReplicatorStreamId, OutgoingExecutorSnapshot),
     /// Request a read index from the node.
@@ -101,8 +99,8 @@ impl From<ReplicatorLogEffect> for ReplicatorCoreEffect {
             ReplicatorLogEffect::Compress(compression) => Self::Compress(compression),
             ReplicatorLogEffect::Search(search) => Self::Search(search),
             ReplicatorLogEffect::WakeIn(delay) => Self::WakeIn(delay),
-            ReplicatorLogEffect::Committed { commit, total } => {
-                Self::Trace(ReplicatorProgressMessage::Committed { commit, total })
+            ReplicatorLogEffect::Committed(commit) => {
+                Self::Trace(ReplicatorProgressMessage::Committed(commit))
             }
             ReplicatorLogEffect::Notice(notice) => Self::Notice(ReplicatorNotice::Log(notice)),
         }
@@ -113,7 +111,7 @@ impl From<ExecutionEffect> for ReplicatorCoreEffect {
     fn from(effect: ExecutionEffect) -> Self {
         match effect {
             ExecutionEffect::Disk(id, op) => Self::Disk(id, op),
-            ExecutionEffect::Parking(stream, report) => Self::Parking(stream, report),
+            ExecutionEffect::Propose(stream, proposal) => Self::Propose(stream, proposal),
             ExecutionEffect::Request(order) => Self::Executor(order),
             ExecutionEffect::Notice(notice) => Self::Notice(ReplicatorNotice::Execution(notice)),
         }
@@ -128,13 +126,8 @@ pub enum ReplicatorProgressMessage {
         /// The node that sent it.
         from: NodeNumber,
     },
-    /// The commit index moved.
-    Committed {
-        /// Operation index.
-        commit: OperationIndex,
-        /// The last operation in the log.
-        total: OperationIndex,
-    },
+    /// The commit index moved to this operation.
+    Committed(OperationIndex),
 }
 
 /// Why the replicator ended a node's stream. These texts are released log lines, so they keep their words.

@@ -34,8 +34,8 @@
 //!
 //! - The log has no gaps, and every operation continues the running hash and the attributes hash. Once an operation has attributes,
 //!   all later operations have them, and their time never decreases.
-//! - The commit index never decreases, and operations at or below it are never replaced.
-//! - Operations are executed in order, and only after they are committed.
+//! - The log has only committed operations, so it ends at the commit index, which never decreases.
+//! - Operations are executed in order.
 //! - The executed index on disk is never ahead of the executor, nor of the operations on disk.
 //! - If the log was compacted, the position before its first operation is on disk, and at or below the durable
 //!   executed index. Everything up to that position is in a snapshot of the node, or was restored from a

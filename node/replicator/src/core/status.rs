@@ -38,8 +38,6 @@ pub struct ReplicatorCoreStatus {
     /// First index in the log; 0 if it is empty.
     pub first_index: OperationIndex,
     /// Last operation in the log.
-    pub last: OperationPosition,
-    /// Last operation known to be committed.
     pub commit: OperationPosition,
     /// The first operation of feature level 3; 0 until it is committed.
     pub attributes_from: OperationIndex,

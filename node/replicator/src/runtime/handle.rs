@@ -20,12 +20,12 @@ use raftlog_reads::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{
-    ConsumerStateDeltaCheckpoint, LogOperation, NodeHandshake, OperationPosition, ParkedOperationsReport,
-    ReplicatorProgress, ToReplicator,
+    LogOperation, NodeHandshake, OperationPosition, ReplicatorProgress, ToReplicator,
 };
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::outbox::ProposalOutbox;
 use super::shared_request::RequestCoalescer;
 use crate::core::{ReadIndexError, ReplicatorCoreStatus, ReplicatorStreamId};
 
@@ -106,10 +106,7 @@ pub(super) struct OutboundNodeChannels {
     pub(super) progress: watch::Sender<ReplicatorProgress>,
     /// Only the latest status matters.
     pub(super) executor: watch::Sender<Option<ExecutorStatus>>,
-    /// Only the latest parked set matters.
-    pub(super) parking: watch::Sender<Option<ParkedOperationsReport>>,
-    /// Only the latest checkpoint of consumers matters: the next of its epoch follows only once the node has committed it.
-    pub(super) checkpoint: watch::Sender<Option<ConsumerStateDeltaCheckpoint>>,
+    pub(super) proposals: ProposalOutbox,
     /// Chunks of snapshots.
     pub(super) chunks: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// Results of operations. If this queue is full, the stream ends, and the node requests the results again
@@ -405,7 +402,6 @@ impl ReplicatorCoreHandle {
             directory: directory.to_owned(),
             limits,
             commit: status.commit,
-            last: status.last.index,
             stopping: self.stopping.clone(),
         };
         SubjectIndex::open(Box::new(self.clone()), setup)

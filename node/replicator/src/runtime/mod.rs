@@ -11,6 +11,7 @@ pub mod fuzzing;
 mod grpc;
 mod handle;
 mod listen;
+mod outbox;
 mod run;
 mod shared_request;
 mod telemetry;

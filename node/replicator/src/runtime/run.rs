@@ -433,7 +433,7 @@ impl ReplicatorListeners {
             serves.push(format!("{who} on {}", listener.address()?));
         }
         info!(
-            last_index = status.last.index.0,
+            last_index = status.commit.index.0,
             commit_index = status.commit.index.0,
             executed_index = status.executed.index.0,
             "Node {}: its replicator {} serves {}, HTTP on {}, from {}: total entries={}, commitIndex={}, executed={}",
@@ -442,7 +442,7 @@ impl ReplicatorListeners {
             serves.join(", "),
             self.http.local_addr()?,
             config.data_dir.display(),
-            status.last.index,
+            status.commit.index,
             status.commit.index,
             status.executed.index
         );

@@ -119,7 +119,7 @@ async fn an_unusable_directory_is_reported() {
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     // Each operation is written separately, so that corruption of the first is not a torn end.
     for operation in &MockNodeLog::numbered(3).0 {
-        node.feed(std::slice::from_ref(operation), operation.index).await;
+        node.feed(std::slice::from_ref(operation)).await;
         node.progress(|progress| progress.durable_executed_index == operation.index)
             .await;
     }
@@ -160,7 +160,7 @@ async fn a_directory_without_its_log_is_refused() {
         let mut program = TestReplicatorProcess::start(&used);
         let (mut node, _) = MockNode::start(program.clients, 0).await;
         if life == 0 {
-            node.feed(&MockNodeLog::numbered(3).0, 3).await;
+            node.feed(&MockNodeLog::numbered(3).0).await;
         }
         node.progress(|progress| progress.durable_executed_index == 3)
             .await;
@@ -227,7 +227,7 @@ async fn an_invalid_feed_ends_only_its_stream() {
     ] {
         let (mut node, _) = MockNode::start(program.clients, 0).await;
         let first_index = entry.last.0;
-        node.send(feed_of(&[entry], first_index, u64::MAX)).await;
+        node.send(feed_of(&[entry], first_index)).await;
         let status = node.ended().await;
         assert_eq!(
             reason_of(&status).as_deref(),
@@ -236,7 +236,7 @@ async fn an_invalid_feed_ends_only_its_stream() {
         );
     }
     let mut again = MockNode::open(program.clients, NODE_1).await;
-    assert_eq!(again.position().await.last.unwrap().index, 0);
+    assert_eq!(again.position().await.commit.unwrap().index, 0);
 }
 
 #[test_support::test]
@@ -251,7 +251,7 @@ async fn special_bytes_are_escaped_on_one_line() {
         &[b'x'; 300],
     ];
     let log = MockNodeLog::of(odd.map(<[u8]>::to_vec));
-    node.feed(&log.0, 4).await;
+    node.feed(&log.0).await;
     let lines = program
         .lines
         .wait("the executes lines", |lines| executed(lines).len() == 4);

@@ -83,7 +83,7 @@ async fn operations_are_read_byte_for_byte_also_after_a_kill() {
         let (mut node, _) = MockNode::start(program.clients, end).await;
         if life == 0 {
             for operation in &log.0 {
-                node.feed(std::slice::from_ref(operation), operation.index).await;
+                node.feed(std::slice::from_ref(operation)).await;
             }
         }
         node.progress(|progress| progress.durable_executed_index == end)
@@ -137,9 +137,9 @@ async fn a_watch_returns_committed_operations_as_they_arrive() {
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.keep_confirming_contact();
     let log = MockNodeLog::numbered(5);
-    node.feed(&log.0, 2).await;
+    node.feed(&log.0[..2]).await;
     assert_eq!(watch_until(&mut early, 2).await, [1, 2]);
-    node.feed(&[], 4).await;
+    node.feed(&log.0[2..4]).await;
     assert_eq!(watch_until(&mut early, 4).await, [3, 4]);
     assert_eq!(watch_until(&mut later, 4).await, [3, 4]);
 }
@@ -149,7 +149,8 @@ async fn only_the_paired_node_can_attach_a_read_index() {
     let directory = tempfile::tempdir().unwrap();
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.feed(&MockNodeLog::numbered(3).0, 1).await;
+    let log = MockNodeLog::numbered(3);
+    node.feed(&log.0[..1]).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let endpoint = Endpoint::from_shared(format!("http://{}", program.clients));
     let channel = endpoint.unwrap().connect().await.unwrap();
@@ -179,7 +180,7 @@ async fn only_the_paired_node_can_attach_a_read_index() {
     // The node serves no further request for a read index. The call with index 3 waits while a later call ends.
     let (waited, ()) = tokio::join!(call("Replicator", paired, 3), async {
         assert_eq!(call("Replicator", paired, 1).await.unwrap(), [Some(1); 2]);
-        node.feed(&[], 3).await;
+        node.feed(&log.0[1..]).await;
     });
     assert_eq!(waited.unwrap(), [Some(3); 2]);
 }
@@ -204,7 +205,7 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
 
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = MockNodeLog::numbered(3);
-    node.feed(&log.0, 1).await;
+    node.feed(&log.0[..1]).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let mut other = client.clone();
     let request = all.clone();
@@ -218,7 +219,7 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
     let read = tokio::spawn(async move { read_all(other.read(request).await?.into_inner()).await });
     // The leader has committed 3, and this replicator learns that later.
     node.serve_read_index(Some(3)).await;
-    node.feed(&[], 3).await;
+    node.feed(&log.0[1..]).await;
     assert_eq!(read.await.unwrap().unwrap().len(), 3);
 
     for (from, to, expected) in [
@@ -257,7 +258,7 @@ async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
 
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = MockNodeLog::numbered(3);
-    node.feed(&log.0, 1).await;
+    node.feed(&log.0[..1]).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let mut other = client.clone();
     let watch = tokio::spawn(async move {
@@ -266,8 +267,8 @@ async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
     });
     // The leader has committed 3, and this replicator learns that later.
     node.serve_read_index(Some(3)).await;
-    node.feed(&[], 2).await;
-    node.feed(&[], 3).await;
+    node.feed(&log.0[1..2]).await;
+    node.feed(&log.0[2..]).await;
     assert_eq!(watch.await.unwrap(), [1, 2, 3]);
 }
 
@@ -302,7 +303,7 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
         "{metrics}"
     );
     for operation in &log.0 {
-        node.feed(std::slice::from_ref(operation), operation.index).await;
+        node.feed(std::slice::from_ref(operation)).await;
     }
     node.progress(|progress| progress.executed_index == end).await;
     assert_eq!(watch_until(&mut reads, end).await, (1..=end).collect::<Vec<_>>());
@@ -340,7 +341,7 @@ async fn clients_cannot_take_all_connections_from_the_node() {
     let rejected = client.read(stale(1, 0)).await.unwrap_err();
     assert_eq!(reason_of(&rejected).as_deref(), Some(reason::BACKPRESSURE));
     let (node, _) = MockNode::start(program.clients, 1).await;
-    node.feed(&MockNodeLog::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0).await;
     program.lines.wait("the execution", |lines| {
         lines.iter().any(|line| line.contains("executes op"))
     });
@@ -365,7 +366,7 @@ async fn the_grpc_health_equals_the_readiness() {
     let (node, _) = MockNode::start(program.clients, 1).await;
     seen.insert(watch.message().await.unwrap().unwrap().status());
     assert_eq!(program.get("/readyz").0, 503);
-    node.feed(&MockNodeLog::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0).await;
     let serving = timeout(WAIT_TIMEOUT, async {
         while watch.message().await.unwrap().unwrap().status() != ServingStatus::Serving {}
     });

@@ -169,7 +169,7 @@ async fn a_missing_command_is_reported_and_retried() {
     command.arg(&missing);
     let program = TestReplicatorProcess::spawn(command);
     let (mut node, _) = MockNode::start(program.clients, 1).await;
-    node.feed(&MockNodeLog::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0).await;
     let status = node.executor(|status| status.failure.is_some()).await;
     let why = status.failure.unwrap().message;
     assert!(why.contains("cannot run") && why.contains("missing"), "{why}");
@@ -261,7 +261,7 @@ async fn a_replicator_that_is_process_1_leaves_no_zombies() {
     let program = TestReplicatorProcess::spawn(outer);
     let replicator = children(program.id())[0].0;
     let (mut node, _) = MockNode::start(program.clients, 30).await;
-    node.feed(&MockNodeLog::numbered(30).0, 30).await;
+    node.feed(&MockNodeLog::numbered(30).0).await;
     node.progress(|progress| progress.executed_index == 30).await;
     let left = children(replicator);
     assert!(left.is_empty(), "{left:?}");
@@ -310,7 +310,7 @@ async fn a_process_in_lines_mode_answers_each_operation_with_a_line() {
     let id = pod.program().id();
     wait("the end of its guard", || guard_has_ended(id));
     log.push(&b"four"[..]);
-    node.feed(&log.0[3..], 4).await;
+    node.feed(&log.0[3..]).await;
     node.progress(|progress| progress.executed_index == 4).await;
     assert_eq!(pod.numbers("starts").len(), 2);
     let metrics = pod.program().get("/metrics").1;
@@ -443,7 +443,7 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
             }
             let (mut node, position) = MockNode::start(pod.program().clients, count).await;
             executed_before.push(position.executed.unwrap_or_default().index);
-            node.feed(log.missing_at(&position), count).await;
+            node.feed(log.missing_at(&position)).await;
             if run == 5 {
                 node.progress(|progress| progress.executed_index == count).await;
                 break;

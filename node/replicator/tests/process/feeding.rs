@@ -4,8 +4,6 @@ use std::process::Stdio;
 
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
-use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{Start, start};
 use tonic::Code;
 use tonic::transport::{Endpoint, Uri};
 
@@ -18,9 +16,7 @@ async fn an_operation_prints_its_lines_in_order() {
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = MockNodeLog::of(["operation-1"]);
-    node.feed(&log.0, 0).await;
-    node.progress(|progress| progress.last_index == 1).await;
-    node.feed(&[], 1).await;
+    node.feed(&log.0).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let lines = program
         .lines
@@ -51,7 +47,7 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
     for life in 0..5 {
         let program = TestReplicatorProcess::start(directory.path());
         let (mut node, position) = MockNode::start(program.clients, log.0.len() as u64).await;
-        let last = position.last.unwrap();
+        let last = position.commit.unwrap();
         let commit = position.commit.unwrap();
         let at = position.executed.unwrap().index;
         let had = usize::try_from(last.index).unwrap();
@@ -60,7 +56,7 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
         assert!(at >= durable && commit.index <= last.index);
         history.push((at, Vec::new()));
         for batch in log.0[had..].chunks(BATCH).take(8) {
-            node.feed(batch, batch.last().unwrap().index).await;
+            node.feed(batch).await;
         }
         // The first run is killed at once, and the others during the execution.
         let until = (last.index + life * 700).min(log.0.len() as u64);
@@ -72,9 +68,9 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
     }
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, position) = MockNode::start(program.clients, log.0.len() as u64).await;
-    let had = usize::try_from(position.last.unwrap().index).unwrap();
+    let had = usize::try_from(position.commit.unwrap().index).unwrap();
     for batch in log.0[had..].chunks(BATCH) {
-        node.feed(batch, batch.last().unwrap().index).await;
+        node.feed(batch).await;
     }
     let end = log.0.len() as u64;
     node.progress(|progress| progress.durable_executed_index == end)
@@ -104,7 +100,7 @@ async fn a_stopped_replicator_repeats_no_operation() {
     let mut program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = MockNodeLog::numbered(3_000);
-    node.feed(&log.0, 2_999).await;
+    node.feed(&log.0).await;
     node.progress(|progress| progress.executed_index > 0).await;
     let status = program.terminate();
     assert_eq!(status.code(), Some(0));
@@ -114,7 +110,7 @@ async fn a_stopped_replicator_repeats_no_operation() {
     drop(program);
     let program = TestReplicatorProcess::start(directory.path());
     let (_node, position) = MockNode::start(program.clients, 0).await;
-    assert_eq!(position.last.unwrap().index, 3_000);
+    assert_eq!(position.commit.unwrap().index, 3_000);
     assert_eq!(position.executed.unwrap().index, printed.len() as u64);
     assert_eq!(
         (position.cluster_id, position.member_id),
@@ -131,7 +127,7 @@ async fn another_cluster_and_another_node_are_refused() {
         (503, "waiting for node 1 to connect; executor log\n".to_owned())
     );
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.feed(&MockNodeLog::numbered(3).0, 3).await;
+    node.feed(&MockNodeLog::numbered(3).0).await;
     node.progress(|progress| progress.executed_index == 3).await;
     assert_eq!(program.get("/readyz").0, 200);
     drop(node);
@@ -184,7 +180,7 @@ async fn another_cluster_and_another_node_are_refused() {
         },
     )
     .await;
-    assert_eq!(new.position().await.last.unwrap().index, 3);
+    assert_eq!(new.position().await.commit.unwrap().index, 3);
 }
 
 #[test_support::test]
@@ -195,7 +191,7 @@ async fn a_new_stream_replaces_the_previous_stream() {
     let (mut new, _) = MockNode::start(program.clients, 0).await;
     let status = old.ended().await;
     assert_eq!(reason_of(&status).as_deref(), Some(reason::REPLACED));
-    new.feed(&MockNodeLog::numbered(1).0, 1).await;
+    new.feed(&MockNodeLog::numbered(1).0).await;
     new.progress(|progress| progress.executed_index == 1).await;
 }
 
@@ -209,22 +205,15 @@ async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
         let mut program = TestReplicatorProcess::spawn(command);
         let (mut node, position) = MockNode::start(program.clients, 0).await;
         if wrong {
-            node.feed(&MockNodeLog::numbered(2).0, 2).await;
+            node.feed(&MockNodeLog::numbered(2).0).await;
             node.progress(|progress| progress.durable_executed_index == 2)
                 .await;
             let mut other = MockNodeLog::of(["another-1", "another-2"]);
             other.push("another-3");
-            node.feed(&other.0[2..], 2).await;
+            node.feed(&other.0[2..]).await;
         } else {
             assert_eq!(position.commit.unwrap().index, 2, "nothing was changed");
-            let cut = Start {
-                action: Some(start::Action::CutTo(1)),
-                commit_index: 1,
-                attributes_from: 0,
-                snapshot_follows: false,
-                new_member_after: 0,
-            };
-            node.send(Message::Start(cut)).await;
+            node.feed(&MockNodeLog::numbered(2).0[1..]).await;
         }
         let status = program.wait();
         assert_eq!(status.code(), Some(1));
@@ -243,7 +232,7 @@ async fn a_blocked_stdout_delays_only_execution() {
     // More lines than fit into the pipe, the queues and the executor.
     let log = MockNodeLog::of((0..30_000).map(|index| format!("{index:0>200}")));
     for batch in log.0.chunks(1_000) {
-        node.feed(batch, batch.last().unwrap().index).await;
+        node.feed(batch).await;
     }
     let end = log.0.len() as u64;
     let progress = node.progress(|progress| progress.commit_index == end).await;

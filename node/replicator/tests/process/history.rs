@@ -27,7 +27,7 @@ pub(crate) async fn feed(node: &mut MockNode, log: &mut MockNodeLog, operations:
     for _ in 0..operations {
         log.push(vec![u8::try_from(log.0.len() % 251).unwrap(); MIB]);
         let last = log.0.last().unwrap().clone();
-        node.feed(std::slice::from_ref(&last), last.index).await;
+        node.feed(std::slice::from_ref(&last)).await;
     }
     let index = log.0.len() as u64;
     node.progress(|progress| progress.durable_executed_index == index)
@@ -276,7 +276,7 @@ async fn a_watch_resumes_after_its_token_at_any_replicator() {
     let [one, other] = &programs;
     let (mut node, _) = MockNode::start(one.clients, 0).await;
     node.keep_confirming_contact();
-    node.feed(&log.0, 20).await;
+    node.feed(&log.0[..20]).await;
     let mut stream = watch(one, from(1)).await.unwrap();
     let (_, token) = read_to(&mut stream, 20).await;
     assert!(token.len() <= 64, "{token}");
@@ -284,11 +284,11 @@ async fn a_watch_resumes_after_its_token_at_any_replicator() {
     let mut early = watch(other, resume_after(&token)).await.unwrap();
     let (mut other_node, _) = MockNode::start(other.clients, 0).await;
     other_node.keep_confirming_contact();
-    other_node.feed(&log.0, 10).await;
+    other_node.feed(&log.0[..10]).await;
     let mut same = watch(one, resume_after(&token)).await.unwrap();
-    node.feed(&[], 40).await;
-    other_node.feed(&[], 20).await;
-    other_node.feed(&[], 40).await;
+    node.feed(&log.0[20..]).await;
+    other_node.feed(&log.0[10..20]).await;
+    other_node.feed(&log.0[20..]).await;
     for stream in [&mut same, &mut early, &mut stream] {
         let (all, token) = read_to(stream, 40).await;
         assert!(all.iter().map(|operation| operation.index).eq(21..=40));
@@ -311,7 +311,7 @@ async fn a_token_of_a_different_history_is_refused() {
     let token = {
         let program = TestReplicatorProcess::start(directory.path());
         let (node, _) = MockNode::start(program.clients, 0).await;
-        node.feed(&ours.0, 20).await;
+        node.feed(&ours.0).await;
         let mut stream = watch(&program, from(1)).await.unwrap();
         read_to(&mut stream, 20).await.1
     };
@@ -343,10 +343,11 @@ async fn a_token_of_a_different_history_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let program = TestReplicatorProcess::start(directory.path());
         let (node, _) = MockNode::start_as(program.clients, identity, 0).await;
-        node.feed(&log.0, held).await;
+        let (first, rest) = log.0.split_at(usize::try_from(held).unwrap());
+        node.feed(first).await;
         read_to(&mut watch(&program, from(1)).await.unwrap(), held).await;
         let rejected = rejection(&program, resume_after(&token));
-        let (rejected, ()) = tokio::join!(rejected, node.feed(&[], 20));
+        let (rejected, ()) = tokio::join!(rejected, node.feed(rest));
         assert_eq!(rejected, (expected.0, expected.1.to_owned()), "{held}");
     }
     let program = TestReplicatorProcess::start(directory.path());

@@ -176,12 +176,12 @@ async fn the_replicator_connects_to_a_restarted_endpoint() {
     let (mut node, _) = MockNode::start(pod.program.clients, 0).await;
     for last in [10, 21, 32] {
         for index in last - 9..=last {
-            node.feed(&log.0[index - 1..index], index as u64).await;
+            node.feed(&log.0[index - 1..index]).await;
         }
         node.progress(|progress| progress.executed_index == last as u64)
             .await;
         let address = pod.server.take().unwrap().address;
-        node.feed(&log.0[last..=last], last as u64 + 1).await;
+        node.feed(&log.0[last..=last]).await;
         let status = node.executor(|status| status.failure.is_some()).await;
         assert!(!status.connected, "{status:?}");
         assert_eq!(status.failure.unwrap().index, last as u64 + 1);
@@ -477,7 +477,7 @@ async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
         &[],
     );
     let (mut node, _) = MockNode::start(program.clients, 1).await;
-    node.feed(&MockNodeLog::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0).await;
     let status = node.executor(|status| status.failure.is_some()).await;
     let why = status.failure.unwrap().message;
     assert!(why.ends_with("/?key=[hidden]"), "{why}");
@@ -498,7 +498,7 @@ async fn the_replicator_uses_no_proxy() {
     }
     let program = TestReplicatorProcess::spawn(command);
     let (mut node, _) = MockNode::start(program.clients, 1).await;
-    node.feed(&MockNodeLog::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0).await;
     node.progress(|progress| progress.executed_index == 1).await;
     assert_unused(&proxy);
 }
@@ -520,7 +520,7 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
         command.env("SSL_CERT_FILE", &others);
         let unknown = TestReplicatorProcess::spawn(command);
         let (mut node, _) = MockNode::start(unknown.clients, 3).await;
-        node.feed(&log.0, 3).await;
+        node.feed(&log.0).await;
         let status = node.executor(|status| status.failure.is_some()).await;
         let failure = status.failure.unwrap();
         assert!(failure.message.contains("certificate"), "{failure:?}");
@@ -537,7 +537,7 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     command.env("SSL_CERT_FILE", &file);
     let known = TestReplicatorProcess::spawn(command);
     let (mut node, _) = MockNode::start(known.clients, 3).await;
-    node.feed(&log.0, 3).await;
+    node.feed(&log.0).await;
     node.progress(|progress| progress.executed_index == 3).await;
     assert_eq!(endpoint.indexes(), [1, 2, 3]);
 
@@ -546,7 +546,7 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     let data = directory.path().join("third");
     let renewed = start(&data, &serving.url(), &["--http-ca", file.to_str().unwrap()]);
     let (mut node, _) = MockNode::start(renewed.clients, 3).await;
-    node.feed(&log.0, 3).await;
+    node.feed(&log.0).await;
     let status = node.executor(|status| status.failure.is_some()).await;
     let failure = status.failure.unwrap();
     assert!(failure.message.contains("certificate"), "{failure:?}");
@@ -592,7 +592,7 @@ async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exi
     let (mut node, _) = MockNode::start(pod.program.clients, 0).await;
     let before = pod.metric("process_resident_memory_bytes");
     for operation in &log.0 {
-        node.feed(std::slice::from_ref(operation), operation.index).await;
+        node.feed(std::slice::from_ref(operation)).await;
         node.progress(|progress| progress.commit_index == operation.index)
             .await;
         // Operations that wait for the disk take memory too. How many they are depends on the disk, not on the endpoint.
@@ -649,7 +649,7 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         executed_before.push(at(position.executed));
         let feeding = async {
             for batch in log.missing_at(&position).chunks(50) {
-                node.feed(batch, 6_000).await;
+                node.feed(batch).await;
             }
             node.progress(|progress| progress.executed_index == 6_000).await;
         };
@@ -701,7 +701,7 @@ async fn a_fenced_leader_stops_and_executes_when_it_leads_again() {
         &["--execute-on", "leader", "--attempts-max", "1000000"],
     );
     let (mut node, _) = MockNode::start(pod.program.clients, 0).await;
-    node.feed(&MockNodeLog::numbered(3).0, 3).await;
+    node.feed(&MockNodeLog::numbered(3).0).await;
     node.send(leads(5, 0)).await;
     pod.endpoint.wait("2 to be refused twice", |state| {
         state.calls.iter().filter(|call| call.index == 2).count() > 1

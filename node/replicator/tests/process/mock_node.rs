@@ -115,7 +115,7 @@ impl MockNodeLog {
 
     /// Returns the operations that a replicator at this position does not have.
     pub(crate) fn missing_at(&self, position: &Position) -> &[MockOperation] {
-        let held = position.last.unwrap_or_default().index;
+        let held = position.commit.unwrap_or_default().index;
         &self.0[usize::try_from(held).unwrap()..]
     }
 
@@ -126,11 +126,11 @@ impl MockNodeLog {
 }
 
 /// The message with these entries, which need not be valid.
-pub(crate) fn feed_of(entries: &[EntryOperations<'_>], first_index: u64, commit_index: u64) -> Message {
-    let feed = ToReplicator::Feed {
-        operations: PackedOperations::new(entries.iter().cloned(), OperationIndex(first_index)),
-        commit: OperationIndex(commit_index),
-    };
+pub(crate) fn feed_of(entries: &[EntryOperations<'_>], first_index: u64) -> Message {
+    let feed = ToReplicator::Feed(PackedOperations::new(
+        entries.iter().cloned(),
+        OperationIndex(first_index),
+    ));
     feed.encode().message.unwrap()
 }
 
@@ -240,7 +240,7 @@ impl MockNode {
         let commit = log.0.len() as u64;
         let (node, position) = Self::start(to, commit).await;
         for batch in log.missing_at(&position).chunks(100) {
-            node.feed(batch, commit).await;
+            node.feed(batch).await;
         }
         node
     }
@@ -253,7 +253,7 @@ impl MockNode {
     ) -> (Self, Position) {
         let mut node = Self::open(to, identity).await;
         let position = node.position().await;
-        let resume_from = position.last.unwrap_or_default().index + 1;
+        let resume_from = position.commit.unwrap_or_default().index + 1;
         node.send(Message::Start(Start {
             action: Some(start::Action::ResumeFrom(resume_from)),
             commit_index: commit,
@@ -305,13 +305,13 @@ impl MockNode {
     }
 
     /// Feeds consecutive operations. Like a real node, it also sends the rest of the last submission.
-    pub(crate) async fn feed(&self, operations: &[MockOperation], commit_index: u64) {
+    pub(crate) async fn feed(&self, operations: &[MockOperation]) {
         let of_entries = operations.chunk_by(|one, next| Arc::ptr_eq(&one.entry, &next.entry));
         let entries: Vec<_> = of_entries
             .map(|operations| (*operations[0].entry).clone())
             .collect();
         let first_index = operations.first().map_or(0, |first| first.index);
-        self.send(feed_of(&entries, first_index, commit_index)).await;
+        self.send(feed_of(&entries, first_index)).await;
     }
 
     /// Returns the next response, or the error that ended the stream. Statuses of the executor are stored. While clients watch, requests

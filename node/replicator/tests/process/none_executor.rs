@@ -30,7 +30,7 @@ async fn committed_operations_count_as_executed_and_are_not_printed() {
     let mut program = start(directory.path(), "--executor none");
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = MockNodeLog::numbered(5);
-    node.feed(&log.0, 4).await;
+    node.feed(&log.0[..4]).await;
     node.progress(|progress| progress.durable_executed_index == 4)
         .await;
     let status = node.executor(|status| status.kind == "none").await;
@@ -59,7 +59,7 @@ async fn on_the_leader_it_counts_only_the_operations_after_the_mark() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), "--executor none --execute-on leader");
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.feed(&MockNodeLog::numbered(9).0, 9).await;
+    node.feed(&MockNodeLog::numbered(9).0).await;
     node.send(follows(0, 3)).await;
     let progress = node
         .progress(|progress| progress.durable_executed_index == 3)

@@ -31,7 +31,7 @@ async fn a_replicator_executes_after_the_mark_only_while_its_node_leads() {
     let (mut node, position) = MockNode::start(program.clients, 0).await;
     assert!(position.on_leader && node.executor(|status| status.on_leader).await.connected);
     let log = MockNodeLog::numbered(9);
-    node.feed(&log.0[..6], 6).await;
+    node.feed(&log.0[..6]).await;
     // The mark moves, because another replicator executes. Requests for results up to the mark get a response.
     node.send(follows(0, 3)).await;
     node.progress(|progress| progress.durable_executed_index == 3)
@@ -47,7 +47,7 @@ async fn a_replicator_executes_after_the_mark_only_while_its_node_leads() {
     // Another node leads for a while, and does not move the mark.
     node.send(follows(4, 3)).await;
     node.progress(|progress| progress.leading_term == 0).await;
-    node.feed(&log.0[6..], 9).await;
+    node.feed(&log.0[6..]).await;
     node.progress(|progress| progress.last_index == 9).await;
     node.send(leads(6, 5)).await;
     node.progress(|progress| progress.executed_index == 9 && progress.leading_term == 6)

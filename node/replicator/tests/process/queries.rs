@@ -26,7 +26,7 @@ async fn the_log_executor_answers_queries_for_executed_operations() {
     );
     let mut log = MockNodeLog::numbered(4);
     log.push(vec![b'x'; RESULT_BYTES_MAX + 1]);
-    node.feed(&log.0, 4).await;
+    node.feed(&log.0[..4]).await;
     node.progress(|progress| progress.executed_index == 4).await;
     for (query, expected) in [
         ("last", "operation-4"),
@@ -48,7 +48,7 @@ async fn the_log_executor_answers_queries_for_executed_operations() {
         assert!(given == why && message.contains(part), "{query}: {response:?}");
         assert!(response.result.is_empty() && response.index == 4);
     }
-    node.feed(&[], 5).await;
+    node.feed(&log.0[4..]).await;
     node.progress(|progress| progress.executed_index == 5).await;
     let response = node.query(4, "5").await;
     assert_eq!(

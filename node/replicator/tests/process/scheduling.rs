@@ -57,7 +57,7 @@ async fn a_failing_subject_that_fills_the_window_is_parked() {
     let subjects = "a".repeat(usize::try_from(FAILING).unwrap()) + "b";
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     for operation in log(&subjects, 1_000_000).0.chunks(1) {
-        node.feed(operation, operation[0].index).await;
+        node.feed(operation).await;
     }
     node.progress(|progress| progress.executed_index == FAILING + 1)
         .await;

@@ -16,7 +16,7 @@ async fn snapshot_of(log: &MockNodeLog) -> SnapshotChunk {
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let end = log.0.len() as u64;
-    node.feed(&log.0, end).await;
+    node.feed(&log.0).await;
     node.progress(|progress| progress.durable_executed_index == end)
         .await;
     let chunk = node.take_snapshot(7).await;
@@ -69,7 +69,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     let with_cap = || crate::history::start(directory.path(), &["--retain-all=false"]);
     let program = with_cap();
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.feed(&log.0[..10], 10).await;
+    node.feed(&log.0[..10]).await;
     node.progress(|progress| progress.durable_executed_index == 10)
         .await;
     let mut node = MockNode::open(program.clients, NODE_1).await;
@@ -81,7 +81,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
         let program = with_cap();
         let mut node = MockNode::open(program.clients, NODE_1).await;
         let position = node.position().await;
-        let last = position.last.unwrap();
+        let last = position.commit.unwrap();
         let executed = position.executed.unwrap();
         if last.index == 100 {
             let place = snapshot.place.unwrap();
@@ -99,7 +99,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     }
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 100).await;
-    node.feed(&log.0[100..], 110).await;
+    node.feed(&log.0[100..]).await;
     node.progress(|progress| progress.durable_executed_index == 110)
         .await;
     let lines = program.lines.wait("the last executes line", |lines| {
@@ -141,7 +141,7 @@ async fn a_restored_replicator_reports_it_and_continues_at_once() {
     node.position().await;
     node.restore(snapshot, &chunk.data, chunk.data.len()).await;
     // Operations that arrive before the snapshot is on disk wait in the stream.
-    node.feed(&log.0[50..], 60).await;
+    node.feed(&log.0[50..]).await;
     node.progress(|progress| progress.executed_index == 60).await;
     let lines = program.lines.wait("the last executes line", |lines| {
         executed(lines).last() == Some(&60)
@@ -165,7 +165,7 @@ async fn an_invalid_snapshot_ends_only_its_stream() {
     let directory = tempfile::tempdir().unwrap();
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.feed(&MockNodeLog::numbered(3).0, 3).await;
+    node.feed(&MockNodeLog::numbered(3).0).await;
     node.progress(|progress| progress.durable_executed_index == 3)
         .await;
     let place = |index| Place {
@@ -206,7 +206,7 @@ async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
     while dropped.is_none() {
         log.push(vec![u8::try_from(log.0.len() % 251).unwrap(); 1 << 20]);
         let last = log.0.last().unwrap().clone();
-        node.feed(std::slice::from_ref(&last), last.index).await;
+        node.feed(std::slice::from_ref(&last)).await;
         if last.index % 10 == 0 {
             node.progress(|progress| progress.durable_executed_index == last.index)
                 .await;
@@ -224,7 +224,7 @@ async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
     let first = position.first_index;
     assert!(dropped.is_some_and(|dropped| dropped <= first));
     assert_eq!(
-        (position.last.unwrap().index, position.executed.unwrap().index),
+        (position.commit.unwrap().index, position.executed.unwrap().index),
         (last, last)
     );
     let mut client = program.operation_log().await;

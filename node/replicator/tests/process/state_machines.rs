@@ -57,7 +57,7 @@ impl StateMachineFixture {
 
     async fn node(&self, commit: u64) -> (MockNode, u64) {
         let (node, position) = MockNode::start(self.program().clients, commit).await;
-        (node, position.last.unwrap_or_default().index)
+        (node, position.commit.unwrap_or_default().index)
     }
 
     /// The known hashes of results, by operation index.
@@ -75,7 +75,7 @@ impl StateMachineFixture {
 async fn feed(node: &MockNode, log: &MockNodeLog, from: u64, to: u64) {
     let first = usize::try_from(from).unwrap();
     let last = usize::try_from(to).unwrap();
-    node.feed(&log.0[first - 1..last], to).await;
+    node.feed(&log.0[first - 1..last]).await;
 }
 
 #[test_support::test]
@@ -422,7 +422,7 @@ async fn open_until_it_needs_state(pod: &StateMachineFixture) -> MockNode {
         if position.needs_state {
             return node;
         }
-        let resume_from = position.last.unwrap_or_default().index + 1;
+        let resume_from = position.commit.unwrap_or_default().index + 1;
         node.send(Message::Start(Start {
             action: Some(start::Action::ResumeFrom(resume_from)),
             commit_index: 0,
@@ -496,7 +496,7 @@ async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
     let mut node = open_until_it_needs_state(&pod).await;
     restore(&node, of, &bytes).await;
     let position = node.position_again().await;
-    assert_eq!(position.last.unwrap().index, 200);
+    assert_eq!(position.commit.unwrap().index, 200);
     node.send(Message::Start(Start {
         action: Some(start::Action::ResumeFrom(201)),
         commit_index: 200,

@@ -34,7 +34,7 @@ async fn feed(node: &mut MockNode, log: &MockNodeLog, fed: usize) {
         20
     };
     for operations in log.0[fed..].chunks(together) {
-        node.feed(operations, operations.last().unwrap().index).await;
+        node.feed(operations).await;
     }
     node.progress(|progress| progress.durable_executed_index == log.0.len() as u64)
         .await;
@@ -294,7 +294,7 @@ async fn watches_share_one_encoding_and_their_tokens_pass_other_operations() {
         append(&mut log, &format!("own/{number}"), 10);
     }
     append(&mut log, "all/1", 10);
-    node.feed(&log.0[1..], WATCHES + 2).await;
+    node.feed(&log.0[1..]).await;
     let mut token = String::new();
     for (own, stream) in (2..).zip(&mut watches) {
         let operations;

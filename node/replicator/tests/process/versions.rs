@@ -59,7 +59,7 @@ async fn watch_of_an_outdated_archiver_is_reported_and_ends_at_the_raise() {
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.keep_confirming_contact();
     tell_level(&node, OUTDATED).await;
-    node.feed(&log.0, 2).await;
+    node.feed(&log.0[..2]).await;
     node.progress(|progress| progress.executed_index == 2).await;
 
     let mut outdated = watch(&program, archiver(OUTDATED)).await.unwrap();
@@ -81,7 +81,7 @@ async fn watch_of_an_outdated_archiver_is_reported_and_ends_at_the_raise() {
     );
 
     tell_level(&node, FeatureLevel::LATEST).await;
-    node.feed(&[], 3).await;
+    node.feed(&log.0[2..]).await;
     assert_eq!(read_to(&mut current, 3).await.0.len(), 1);
     let ended = message(&mut outdated).await.unwrap_err();
     for rejection in [ended, watch(&program, archiver(OUTDATED)).await.unwrap_err()] {
@@ -98,7 +98,7 @@ async fn replicator_without_its_node_serves_only_a_current_archiver() {
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     tell_level(&node, FeatureLevel::LATEST).await;
-    node.feed(&MockNodeLog::numbered(2).0, 2).await;
+    node.feed(&MockNodeLog::numbered(2).0).await;
     node.progress(|progress| progress.durable_executed_index == 2)
         .await;
     program.kill();

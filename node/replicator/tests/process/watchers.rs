@@ -167,7 +167,7 @@ async fn watches_at_the_end_of_the_log_share_their_messages() {
         message(&mut stream).await.unwrap();
         watches.push(stream);
     }
-    node.feed(&MockNodeLog::numbered(3).0, 3).await;
+    node.feed(&MockNodeLog::numbered(3).0).await;
     for stream in &mut watches {
         assert_eq!(read_to(stream, 3).await.0.len(), 3);
     }
@@ -181,7 +181,7 @@ async fn an_idle_watch_sends_its_position_on_request() {
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.keep_confirming_contact();
     let log = MockNodeLog::numbered(3);
-    node.feed(&log.0, 2).await;
+    node.feed(&log.0[..2]).await;
     node.progress(|progress| progress.executed_index == 2).await;
     let token = read_to(&mut watch(&program, from(1)).await.unwrap(), 2).await.1;
     let open = async |request| {
@@ -210,6 +210,6 @@ async fn an_idle_watch_sends_its_position_on_request() {
             );
         }
     }
-    node.feed(&[], 3).await;
+    node.feed(&log.0[2..]).await;
     assert_eq!(message(&mut plain).await.unwrap().operations.len(), 1);
 }

@@ -5,7 +5,8 @@
 //!   idempotency [keys], the [parked](raftlog_model::parked) set, the [table](raftlog_model::table) of consumers, time and hashes. A rule that changes it waits for a
 //!   [feature level](raftlog_model::feature).
 //! - [`RaftReplica`] is the consensus of one member together with this application. Whatever a client wants in the log is a
-//!   [`ProposalBatch`](proposal::ProposalBatch) to [`RaftReplica::submit`]. The leader adds ticks, [outputs](raftlog_model::outputs), execution marks and checkpoints of its own.
+//!   [`ProposalBatch`](proposal::ProposalBatch) to [`RaftReplica::submit`]. Whatever its replicator wants there is an
+//!   [`OwnEntry`] to [`RaftReplica::append_own`].
 //!
 //! # Example
 //!
@@ -55,4 +56,4 @@ mod subjects;
 #[cfg(test)]
 mod tests;
 
-pub use replica::{ConsensusCallbacks, RaftReplica, SUBJECTS_MAX, StateMachineWakeOutcome};
+pub use replica::{ConsensusCallbacks, OwnEntry, RaftReplica, SUBJECTS_MAX};

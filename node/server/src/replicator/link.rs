@@ -299,7 +299,7 @@ impl ReplicatorConnectionTask {
 
     fn request(&self, message: ToReplicator) -> v1::ReplicateLogRequest {
         let mut ends = None;
-        if let ToReplicator::Feed { operations, .. } = &message {
+        if let ToReplicator::Feed(operations) = &message {
             ends = operations.ends();
             let replicator = self.config.replicator_name.as_str().into();
             self.request_logs.replicate.log(SendToReplicatorLogLine {

@@ -194,7 +194,7 @@ fn replicator_submissions() -> Vec<u8> {
     input(&[
         FuzzInputChunk::new(kind::OPENED, node_hello()),
         FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
-        feed(&log().0, 1, 3),
+        feed(&log().0, 1),
         FuzzInputChunk::new(kind::NEXT_WITH_ATTRIBUTES, follows),
         FuzzInputChunk::new(kind::WAKE, ""),
         FuzzInputChunk::new(
@@ -215,8 +215,8 @@ fn replicator_packed() -> Vec<u8> {
     input(&[
         FuzzInputChunk::new(kind::OPENED, node_hello()),
         FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
-        feed(&entries[..2], 1, 1),
-        feed(&entries, 2, 3),
+        feed(&entries[..2], 1),
+        feed(&entries, 2),
     ])
 }
 

@@ -98,7 +98,7 @@ pub(super) fn operations() -> [FuzzInputChunk; 4] {
 /// The checkpoint that is uncommitted is committed, and the next is due.
 pub(super) fn next_checkpoint() -> [FuzzInputChunk; 2] {
     [
-        control(Event::Committed(true)),
+        FuzzInputChunk::new(kind::COMMIT, ""),
         FuzzInputChunk::new(kind::TIME, vec![2]),
     ]
 }

@@ -282,11 +282,11 @@ fn start(action: v1::start::Action, commit_index: u64) -> Vec<u8> {
 }
 
 /// A request with the operations of these entries, from the index `first` on.
-fn feed(entries: &[LogEntry], first: u64, commit: u64) -> FuzzInputChunk {
-    let feed = ToReplicator::Feed {
-        operations: PackedOperations::new(entries.iter().map(LogEntry::operations), OperationIndex(first)),
-        commit: OperationIndex(commit),
-    };
+fn feed(entries: &[LogEntry], first: u64) -> FuzzInputChunk {
+    let feed = ToReplicator::Feed(PackedOperations::new(
+        entries.iter().map(LogEntry::operations),
+        OperationIndex(first),
+    ));
     FuzzInputChunk::new(replicator::kind::REQUEST, feed.encode().encode_to_vec())
 }
 
@@ -305,7 +305,7 @@ fn replicator_seed() -> Vec<u8> {
     input(&[
         FuzzInputChunk::new(kind::OPENED, node_hello()),
         FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
-        feed(&[entry], 1, 1),
+        feed(&[entry], 1),
         FuzzInputChunk::new(kind::NEXT_OPERATION, "operation-2"),
         FuzzInputChunk::new(kind::READ_INDEX, ""),
         FuzzInputChunk::new(kind::REQUEST, read_index),
@@ -313,7 +313,7 @@ fn replicator_seed() -> Vec<u8> {
         FuzzInputChunk::new(kind::WAKE, ""),
         FuzzInputChunk::new(kind::REOPEN, ""),
         FuzzInputChunk::new(kind::OPENED, node_hello()),
-        FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::CutTo(2), 2)),
+        FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(3), 2)),
         FuzzInputChunk::new(kind::CLOSED, ""),
     ])
 }

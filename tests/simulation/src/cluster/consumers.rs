@@ -11,6 +11,7 @@ use raftlog_consumers::{
 use raftlog_core::NodeInput;
 use raftlog_model::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_proto::v1::LoggedOperation;
+use raftlog_replicate_log::proposal::ProposalAnswer;
 use raftlog_replicate_log::{ConsumersControl, FromReplicator, LogOperation};
 use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use raftlog_time::MonotonicTime;
@@ -135,6 +136,16 @@ impl SimCluster {
         if let Some((server, world)) = self.server(number) {
             let verdict = server.control(now, control, world);
             self.record_check(verdict);
+        }
+    }
+
+    /// Passes on an answer of the node. The core is not polled.
+    pub(super) fn answer_consumers(&mut self, number: NodeNumber, answer: &ProposalAnswer) {
+        let now = self.pod_time(number);
+        if self.options.expires {
+            self.answer_expiry(number, answer);
+        } else if let Some((server, world)) = self.server(number) {
+            server.answered(now, answer, world);
         }
     }
 
@@ -286,7 +297,7 @@ impl SimCluster {
         let reads = server.take_reads(commit, world);
         match (polled, self.pods[&number].stream.id) {
             (Ok(Some(checkpoint)), Some(stream)) => {
-                self.send_to_node(number, stream, FromReplicator::Checkpoint(checkpoint));
+                self.send_to_node(number, stream, FromReplicator::Proposal(checkpoint));
                 if self.server(number)?.1.clients.goes_wrong(40) {
                     self.disrupt_checkpoint(number);
                 }

@@ -533,7 +533,6 @@ impl SimCluster {
         match &message {
             ToReplicator::Start { action, .. } => self.count(match action {
                 ReplicatorStartAction::ResumeFrom(_) => CoveragePoint::Resumed,
-                ReplicatorStartAction::TruncateTo(_) => CoveragePoint::Cut,
                 ReplicatorStartAction::WaitUntil(_) => CoveragePoint::Waits,
                 ReplicatorStartAction::Restore(_) => CoveragePoint::Restored,
                 ReplicatorStartAction::BeginAfter(_) => CoveragePoint::CopyBeginsLater,
@@ -549,7 +548,8 @@ impl SimCluster {
                     self.count(CoveragePoint::ExecutionMarked);
                 }
             }
-            ToReplicator::Feed { .. }
+            ToReplicator::Feed(_)
+            | ToReplicator::Answer(_)
             | ToReplicator::Copied(_)
             | ToReplicator::SealHistory { .. }
             | ToReplicator::FeatureLevel(_)

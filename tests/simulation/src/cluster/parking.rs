@@ -84,9 +84,6 @@ impl SimCluster {
     /// Carries out an effect of the replicator that concerns parked operations.
     pub(super) fn handle_parking_effect(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
-            ReplicatorCoreEffect::Parking(stream, report) => {
-                self.send_to_node(number, stream, FromReplicator::Parking(report));
-            }
             ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver {
                 takeover,
                 leader_term,

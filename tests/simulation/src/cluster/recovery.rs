@@ -12,10 +12,9 @@ use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_planted::{Bug, planted_bug, with_bug, without_bug};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
-use raftlog_replicate_log::schedule_batch::DueScheduleBatchOutcome;
+use raftlog_replicate_log::proposal::LogEnd;
 use raftlog_replicate_log::{
-    ConsumersControl, ExecutorSnapshotDescriptor, FromReplicator, LogOperation, NodeHandshake, SnapshotChunk,
-    ToReplicator,
+    ExecutorSnapshotDescriptor, FromReplicator, LogOperation, NodeHandshake, SnapshotChunk, ToReplicator,
 };
 use raftlog_replicator::core::{
     OutgoingExecutorSnapshot, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
@@ -53,7 +52,7 @@ pub(super) struct SimRecoveredMember {
     pub(super) replicator: ReplicatorCore,
     pub(super) walker: ScheduleWalker,
     /// What the node has reported to the walker.
-    pub(super) schedule_reports: Vec<DueScheduleBatchOutcome>,
+    pub(super) schedule_reports: Vec<LogEnd>,
     replicator_disk: MemoryDisk,
     stream: ReplicatorStreamId,
     pub(super) now: MonotonicTime,
@@ -326,9 +325,9 @@ impl SimRecoveredMember {
                     let message = ToReplicator::decode(message.encode())?;
                     if let ToReplicator::Consumers(control) = &message {
                         self.walker.control(self.now, control);
-                        if let ConsumersControl::SchedulesSettled(report) = control {
-                            self.schedule_reports.push(*report);
-                        }
+                    } else if let ToReplicator::Answer(answer) = &message {
+                        self.walker.answered(self.now, answer);
+                        self.schedule_reports.push(answer.log_end);
                     }
                     self.replicator
                         .handle(ReplicatorCoreEvent::Received { stream, message });

@@ -8,6 +8,7 @@ use raftlog_executors::scheduler::SchedulerParkingChange;
 use raftlog_executors::{ExecutorDiagnosticEvent, ExecutorEvent, ExecutorOperationBatch, ExecutorRequest};
 use raftlog_history::{ErasureChunkSearch, LogStorageNotice, OperationFetchError};
 use raftlog_model::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::proposal::Proposer;
 use raftlog_replicate_log::{
     FromReplicator, LeadershipUpdate, LogOperation, OperationPosition, ToReplicator,
 };
@@ -29,6 +30,13 @@ use crate::leader_execution::ObservedExecutionProgress;
 use crate::violation::malformed_message;
 
 impl SimCluster {
+    /// Polls the cores that work in the epochs of consumers.
+    fn serve_epoch(&mut self, number: NodeNumber) {
+        self.serve_consumers(number);
+        self.serve_expiry(number);
+        self.serve_schedules(number);
+    }
+
     pub(super) fn handle_replicator_event(&mut self, number: NodeNumber, event: SimEvent) {
         if matches!(event, SimEvent::Start) {
             return self.start_replicator(number);
@@ -91,12 +99,20 @@ impl SimCluster {
         let Some(said) = pod.stream.to_replicator.pop_front() else {
             return;
         };
-        if let ToReplicator::Consumers(control) = said {
-            self.control_consumers(number, control);
-            self.serve_consumers(number);
-            self.serve_expiry(number);
-            self.serve_schedules(number);
-            return;
+        match said {
+            ToReplicator::Consumers(control) => {
+                self.control_consumers(number, control);
+                return self.serve_epoch(number);
+            }
+            ToReplicator::Answer(answer) if answer.id.proposer == Proposer::Consumers => {
+                self.answer_consumers(number, &answer);
+                return self.serve_epoch(number);
+            }
+            ToReplicator::Answer(answer) if answer.id.proposer == Proposer::Schedules => {
+                self.answer_schedules(number, *answer);
+                return self.serve_epoch(number);
+            }
+            _ => {}
         }
         let life = pod.replicator_incarnation;
         let executed = replicator.progress().executed_index;
@@ -152,8 +168,8 @@ impl SimCluster {
                 self.check_parked(number);
                 self.send_to_node(number, stream, FromReplicator::Progress(progress));
             }
-            ReplicatorCoreEffect::Outputs(stream, outputs) => {
-                self.send_to_node(number, stream, FromReplicator::Outputs(outputs));
+            ReplicatorCoreEffect::Propose(stream, proposal) => {
+                self.send_to_node(number, stream, FromReplicator::Proposal(proposal));
             }
             ReplicatorCoreEffect::RequestReadIndex(stream, id) => {
                 self.send_to_node(number, stream, FromReplicator::ReadIndex { id: id.0 });
@@ -223,8 +239,7 @@ impl SimCluster {
             ReplicatorCoreEffect::Close(..)
             | ReplicatorCoreEffect::Trace(_)
             | ReplicatorCoreEffect::Stopped => {}
-            ReplicatorCoreEffect::Parking(..)
-            | ReplicatorCoreEffect::Executor(
+            ReplicatorCoreEffect::Executor(
                 ExecutorRequest::TakeOver { .. }
                 | ExecutorRequest::MayPark(_)
                 | ExecutorRequest::Decided(_)

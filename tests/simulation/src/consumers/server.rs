@@ -15,7 +15,8 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::ReplicatedKvTable;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
-use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
+use raftlog_replicate_log::proposal::{ProposalAnswer, ProposedChange, ReplicatorProposal};
+use raftlog_replicate_log::{ConsumerCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::RngExt as _;
 
@@ -97,6 +98,14 @@ pub(crate) struct ConsumerCoreWithOracle {
     /// Reads that have not begun.
     reads: Vec<ConsumerReadRequest>,
     weight_max: usize,
+}
+
+/// These runs have no expiry, so the core proposes nothing else.
+pub(super) fn checkpoint_of(proposal: &ReplicatorProposal) -> &ConsumerCheckpoint {
+    match &proposal.change {
+        ProposedChange::Checkpoint(checkpoint) => checkpoint,
+        other => panic!("consumers propose {other:?}"),
+    }
 }
 
 impl ConsumerCoreWithOracle {
@@ -219,14 +228,19 @@ impl ConsumerCoreWithOracle {
                 }
                 self.epoch.is_full = *is_full;
             }
-            ConsumersControl::Committed => self.epoch.awaits_commit = false,
-            ConsumersControl::ReviewExpiry(_) | ConsumersControl::SchedulesSettled(_) => {}
+            ConsumersControl::ReviewExpiry(_) => {}
             ConsumersControl::Handover => self.begin_handover(),
         }
         let result = self.core.control(now, control);
         check_invariant(result.is_ok(), "the table of consumers is valid", || {
             format!("{result:?}")
         })
+    }
+
+    pub(crate) fn answered(&mut self, now: MonotonicTime, answer: &ProposalAnswer, world: &ConsumerSimWorld) {
+        world.trace_line(now, || format!("{:?}", answer.outcome));
+        self.epoch.awaits_commit = false;
+        self.core.answered(answer);
     }
 
     /// Passes a call to the core, which has to be polled before anything else happens. `first` is the oldest operation that is kept.
@@ -423,13 +437,13 @@ impl ConsumerCoreWithOracle {
         now: MonotonicTime,
         name: &str,
         position: OperationIndex,
-        sent: Option<&ConsumerStateDeltaCheckpoint>,
+        sent: Option<&ReplicatorProposal>,
     ) -> InvariantResult {
         let Some(&stored) = self.epoch.positions.get(name) else {
             return Ok(());
         };
         let describe = || format!("{name} is at {position}, and stored at {stored}");
-        if sent.is_some_and(|checkpoint| checkpoint.is_last) {
+        if sent.is_some_and(|proposal| checkpoint_of(proposal).is_last) {
             // A round stores the position at its beginning. The operations that were passed since are not done, or do not match.
             return check_invariant(
                 stored == position || self.epoch.has_round_in_handover,
@@ -505,7 +519,7 @@ impl ConsumerCoreWithOracle {
         now: MonotonicTime,
         commit: OperationIndex,
         world: &mut ConsumerSimWorld,
-    ) -> Result<Option<ConsumerStateDeltaCheckpoint>, InvariantViolation> {
+    ) -> Result<Option<ReplicatorProposal>, InvariantViolation> {
         // The core has taken acknowledgements and removed entries before it has let leases expire, and has done the rest afterwards.
         let (early, late): (Vec<_>, Vec<_>) = self.core.poll(now, commit).into_iter().partition(|effect| {
             matches!(
@@ -563,7 +577,7 @@ impl ConsumerCoreWithOracle {
         now: MonotonicTime,
         effects: Vec<ConsumerEffect>,
         world: &mut ConsumerSimWorld,
-    ) -> Result<Option<ConsumerStateDeltaCheckpoint>, InvariantViolation> {
+    ) -> Result<Option<ReplicatorProposal>, InvariantViolation> {
         let mut sent = None;
         for effect in effects {
             match effect {
@@ -580,10 +594,10 @@ impl ConsumerCoreWithOracle {
                 ConsumerEffect::CancelReads(generation) => {
                     self.reads.retain(|read| read.generation != generation);
                 }
-                ConsumerEffect::Checkpoint(checkpoint) => {
-                    world.trace_line(now, || format!("{checkpoint:?}"));
-                    self.checkpoint(&checkpoint, world)?;
-                    sent = Some(checkpoint);
+                ConsumerEffect::Propose(proposal) => {
+                    world.trace_line(now, || format!("{proposal:?}"));
+                    self.checkpoint(checkpoint_of(&proposal), world)?;
+                    sent = Some(proposal);
                 }
                 ConsumerEffect::FilterNarrowed { consumer, queues } => {
                     world.trace_line(now, || {
@@ -707,7 +721,7 @@ impl ConsumerCoreWithOracle {
 
     fn checkpoint(
         &mut self,
-        checkpoint: &ConsumerStateDeltaCheckpoint,
+        checkpoint: &ConsumerCheckpoint,
         world: &mut ConsumerSimWorld,
     ) -> InvariantResult {
         let number = world.send(self.epoch.table.clone(), Arc::clone(&checkpoint.changes));

@@ -14,13 +14,17 @@ use raftlog_consumers::{
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
+use raftlog_replicate_log::ConsumersControl;
+use raftlog_replicate_log::proposal::{
+    LogEnd, ProposalAnswer, ProposalId, ProposalOutcome, ReplicatorProposal,
+};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::clients::SimConsumerCall;
 use super::management::{self, ConsumerSimScenario};
+use super::server::checkpoint_of;
 use super::service::{SimWorkerDeployment, SimWorkerDeploymentRevision};
 use super::workers::ENTRY_STAYS_FOR;
 use super::{ConsumerCoreWithOracle, ConsumerSimWorld, decode, filters, limits};
@@ -125,6 +129,7 @@ enum ConsumerSimEvent {
     Commit(u64),
     /// A control message for the core in this epoch.
     Control(u64, ConsumersControl),
+    Committed(ProposalId),
     Fault,
     /// A pod of the service is replaced.
     Deploy,
@@ -154,7 +159,7 @@ struct ConsumerSimRun {
     commit: OperationIndex,
     process: u64,
     epoch: u64,
-    uncommitted: Option<ConsumerStateDeltaCheckpoint>,
+    uncommitted: Option<ReplicatorProposal>,
 }
 
 impl ConsumerSimRun {
@@ -429,6 +434,14 @@ impl ConsumerSimRun {
             }
             ConsumerSimEvent::Commit(epoch) if epoch == self.epoch => self.commit_checkpoint()?,
             ConsumerSimEvent::Control(epoch, control) if epoch == self.epoch => self.control(control)?,
+            ConsumerSimEvent::Committed(id) if id.epoch == self.epoch => {
+                let answer = ProposalAnswer {
+                    id,
+                    outcome: ProposalOutcome::Committed,
+                    log_end: LogEnd::default(),
+                };
+                self.server.answered(self.now, &answer, &self.world);
+            }
             ConsumerSimEvent::Begin(epoch) if epoch == self.epoch => {
                 if self.is_managed() {
                     self.skew = self.world.clients.span(SKEW_MILLISECONDS_MAX);
@@ -442,6 +455,7 @@ impl ConsumerSimRun {
             ConsumerSimEvent::Found(..)
             | ConsumerSimEvent::Commit(_)
             | ConsumerSimEvent::Control(..)
+            | ConsumerSimEvent::Committed(_)
             | ConsumerSimEvent::Begin(_) => {}
         }
         Ok(())
@@ -513,28 +527,26 @@ impl ConsumerSimRun {
     }
 
     fn commit_checkpoint(&mut self) -> InvariantResult {
-        let Some(checkpoint) = self.uncommitted.take() else {
+        let Some(proposal) = self.uncommitted.take() else {
             return Ok(());
         };
+        let checkpoint = checkpoint_of(&proposal);
         self.world.commit(&checkpoint.changes)?;
         if checkpoint.is_last && !self.is_stopping {
             return self.fail_over();
         }
-        self.schedule(
-            20,
-            ConsumerSimEvent::Control(self.epoch, ConsumersControl::Committed),
-        );
+        self.schedule(20, ConsumerSimEvent::Committed(proposal.id()));
         Ok(())
     }
 
     /// Ends the epoch, and sometimes the process. The next leader may still commit the last checkpoint.
     fn fail_over(&mut self) -> InvariantResult {
-        if let Some(checkpoint) = self
+        if let Some(proposal) = self
             .uncommitted
             .take()
             .filter(|_| self.world.clients.goes_wrong(2))
         {
-            self.world.commit(&checkpoint.changes)?;
+            self.world.commit(&checkpoint_of(&proposal).changes)?;
         }
         self.epoch += 1;
         self.schedule(300, ConsumerSimEvent::Begin(self.epoch));

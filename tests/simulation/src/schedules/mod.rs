@@ -14,11 +14,11 @@ use raftlog_model::clock::ClockCorrections;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::submission::Submission;
 use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::proposal::LogEnd;
 use raftlog_replicate_log::schedule::{
     CURSOR_SUBJECT, SCHEDULE_PREFIX, SCHEDULED_BY_HEADER, ScheduleCursor, ScheduleKey, ScheduleRecord,
     ScheduleSetting, ScheduleTime, owning_subject,
 };
-use raftlog_replicate_log::schedule_batch::DueScheduleBatchOutcome;
 use raftlog_time::UnixMicros;
 
 use crate::coverage::{CoveragePoint, SimCoverage};
@@ -48,9 +48,9 @@ pub(crate) struct ScheduleChecker {
     /// The setting whose marker is the last operation.
     firing: Option<OperationIndex>,
     /// What leaders have reported to their replicators with errors of the log time.
-    corrected_reports: Vec<DueScheduleBatchOutcome>,
+    corrected_reports: Vec<LogEnd>,
     /// The last report, if its lead outlasts the run.
-    lasting_lead: Option<DueScheduleBatchOutcome>,
+    lasting_lead: Option<LogEnd>,
     pub(crate) coverage: SimCoverage,
 }
 
@@ -145,7 +145,7 @@ impl ScheduleChecker {
     }
 
     /// Takes what a leader has reported to its replicator.
-    pub(crate) fn note_report(&mut self, report: &DueScheduleBatchOutcome) {
+    pub(crate) fn note_report(&mut self, report: &LogEnd) {
         self.lasting_lead = (report.corrections.lead.size > AWAITED_DELAY_MAX).then_some(*report);
         if report.corrections != ClockCorrections::default() {
             self.corrected_reports.push(*report);

@@ -17,14 +17,14 @@ pub(crate) mod search;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_replicate_log::ErasureProgress;
-use raftlog_replicate_log::erasure::PENDING_MAX;
+use raftlog_replicate_log::erasure::{ErasureSelection, PENDING_MAX};
 
 use super::ReplicatorLog;
 use super::sealing::ChunkSealingState;
 use crate::effect::{LogStorageNotice, ReplicatorLogEffect, ReplicatorLogEffectSink};
 pub(super) use audit::AUDIT_CHUNK;
 use audit::ErasureAudit;
-pub(super) use pending::PendingErasures;
+use pending::PendingErasures;
 use replacing::ErasureChunkRewriteState;
 use search::ErasureChunkSearch;
 
@@ -88,20 +88,21 @@ impl LogErasureState {
 
 impl ReplicatorLog {
     /// Takes the erasures that a start has found in the segments. They have waited for an unknown time, so their pass is due.
-    pub(super) fn recover_erasures(&mut self, pending: PendingErasures) {
-        plant!(ErasureForgottenAtStart, let pending = PendingErasures::default());
-        self.erasures.pending = pending;
+    pub(super) fn recover_erasures(&mut self, in_segments: Vec<(OperationIndex, ErasureSelection)>) {
+        plant!(ErasureForgottenAtStart, let in_segments = Vec::new());
         if let Some(sealed) = self.sealed {
             self.erasures.last = sealed.last_erasure;
             self.erasures.erased_through = sealed.erased_through;
         }
-        self.commit_erasures();
+        for (index, erasure) in in_segments {
+            self.note_erasure(index, erasure);
+        }
         let sealed = self.writing.durable().before_segments().index;
         self.erasures
             .pending
             .forget_through(sealed.max(self.erasures.erased_through));
         self.erasures.wanted_through = self.erasures.last;
-        if self.last().index == OperationIndex(0) {
+        if self.commit().index == OperationIndex(0) {
             self.erasures.applied_on_arrival = OperationIndex::MAX;
         }
     }
@@ -113,18 +114,16 @@ impl ReplicatorLog {
         self.erasures.applied_on_arrival = self.erasures.applied_on_arrival.min(obeys_through);
     }
 
-    pub(super) fn commit_erasures(&mut self) {
-        let commit = self.commit.index;
-        plant!(ErasureBeforeCommit, let commit = self.last().index);
+    /// Puts the `$erase` operation at this index into effect.
+    pub(super) fn note_erasure(&mut self, index: OperationIndex, erasure: ErasureSelection) {
         let erasures = &mut self.erasures;
-        while let Some(index) = erasures.pending.commit_next(commit) {
-            erasures.last = erasures.last.max(index);
-            self.schedules.forget_erased(erasures.pending.mask());
-            if index <= erasures.applied_on_arrival {
-                erasures.pending.forget_through(index);
-                erasures.erased_through = index;
-                self.chunks.manifest.advance(index);
-            }
+        erasures.pending.add(index, erasure);
+        erasures.last = erasures.last.max(index);
+        self.schedules.forget_erased(erasures.pending.mask());
+        if index <= erasures.applied_on_arrival {
+            erasures.pending.forget_through(index);
+            erasures.erased_through = index;
+            self.chunks.manifest.advance(index);
         }
     }
 

@@ -12,17 +12,13 @@ mod progress;
 mod reserve;
 mod retirement;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord};
-use raftlog_time::UnixMicros;
 
 use super::ReplicatorLog;
-use crate::effect::LogStorageNotice;
 use pass::ExpiryPassState;
 pub use progress::ExpiryProgress;
 pub(super) use reserve::CHANGE_CHUNK_RESERVE;
@@ -32,36 +28,11 @@ use retirement::PrefixRetirementTracker;
 #[derive(Debug, Default)]
 pub(super) struct LogExpiryState {
     pub(super) progress: Arc<ExpiryProgress>,
-    pub(super) uncommitted: UncommittedCutoffs,
     pass: ExpiryPassState,
     /// See [`ReplicatorLog::allow_holes_through`].
     holes_through: OperationIndex,
     retirement: PrefixRetirementTracker,
     pub(super) reserve: ChunkSpaceReserve,
-}
-
-/// The records of the `$expire` operations after the commit index, with their times.
-#[derive(Debug, Default)]
-pub(super) struct UncommittedCutoffs(BTreeMap<OperationIndex, (ExpiryRecord, UnixMicros)>);
-
-impl UncommittedCutoffs {
-    /// Takes the next operation of the log.
-    #[inline]
-    pub(super) fn note(&mut self, operation: &LogOperation) {
-        if let Some(record) = operation.expiry_record() {
-            let time = operation.attributes.as_ref().map(|it| it.time);
-            self.0.insert(operation.index, (record, time.unwrap_or_default()));
-        }
-    }
-
-    pub(super) fn truncate(&mut self, from: OperationIndex) {
-        self.0.split_off(&from);
-    }
-
-    fn commit_next(&mut self, commit: OperationIndex) -> Option<(ExpiryRecord, UnixMicros)> {
-        let next = self.0.first_entry().filter(|next| *next.key() <= commit)?;
-        Some(next.remove())
-    }
 }
 
 impl ReplicatorLog {
@@ -77,41 +48,27 @@ impl ReplicatorLog {
 
     /// Takes cutoffs that the cluster has committed, as far as they concern the operations that are committed here.
     pub fn raise_cutoffs(&mut self, cutoffs: &ExpiryCutoffs) {
-        let cutoffs = cutoffs.limited_to(self.commit.index);
+        let cutoffs = cutoffs.limited_to(self.commit().index);
         if !self.expiry.progress.cutoffs().includes(&cutoffs) {
             Arc::make_mut(&mut self.expiry.progress).raise(&cutoffs);
         }
     }
 
     /// Takes the cutoffs of the state, and those that a start has found in the segments.
-    pub(super) fn recover_cutoffs(&mut self, in_segments: UncommittedCutoffs) {
+    pub(super) fn recover_cutoffs(&mut self, in_segments: &[ExpiryRecord]) {
         plant!(CutoffsForgottenAtStart, return);
         self.expiry.progress = Arc::clone(&self.writing.durable().expiry);
-        self.expiry.uncommitted = in_segments;
-        // The earlier process has printed these warnings.
-        self.commit_cutoffs();
+        for record in in_segments {
+            self.note_expiry(record);
+        }
         self.adopt_cutoffs_of_chunks();
     }
 
-    /// Returns the warnings of unfinished operations that have expired with these cutoffs.
-    pub(super) fn commit_cutoffs(&mut self) -> Vec<LogStorageNotice> {
-        let mut warnings = Vec::new();
-        let commit = self.commit.index;
-        plant!(CutoffBeforeCommit, let commit = self.last().index);
-        while let Some((record, time)) = self.expiry.uncommitted.commit_next(commit) {
-            self.raise_cutoffs(&record.cutoffs);
-            self.expiry.retirement.committed(&record);
-            self.expiry.reserve.request();
-            for unfinished in record.unfinished {
-                warnings.push(LogStorageNotice::UnfinishedExpired {
-                    node: self.config.node,
-                    through: record.cutoffs.get(&unfinished.prefix),
-                    unfinished,
-                    time,
-                });
-            }
-        }
-        warnings
+    /// Puts the record of an `$expire` operation into effect.
+    pub(super) fn note_expiry(&mut self, record: &ExpiryRecord) {
+        self.raise_cutoffs(&record.cutoffs);
+        self.expiry.retirement.committed(record);
+        self.expiry.reserve.request();
     }
 
     pub(super) fn tick_expiry(&mut self) {

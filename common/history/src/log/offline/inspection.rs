@@ -51,7 +51,7 @@ impl<'a> OfflineReplicatorLog<'a> {
         // A directory without an identity is opened too, so that other files in it are an error. Any node and any ID will do for that.
         let node = DataDirectoryIdentity::load(&mut disk)?.map_or(1, |identity| identity.node);
         let random = &mut SmallRng::seed_from_u64(0);
-        let (pairing, mut log, state) = recovery::open(&ReplicatorLogConfig::new(node), &mut disk, random)?;
+        let (pairing, mut log, state) = recovery::read(&ReplicatorLogConfig::new(node), &mut disk, random)?;
         // Without its first read, the verification of the chunks never begins.
         log.chunks.ops.clear();
         Ok(pairing.cluster().map(|cluster| Self {

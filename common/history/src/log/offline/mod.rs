@@ -67,7 +67,7 @@ impl ReplicatorLog {
         disk: &mut dyn DiskBackend,
         first: OperationIndex,
     ) -> Result<Vec<LogOperation>, OfflineReplicatorLogError> {
-        self.read_range_blocking(disk, first, self.commit.index)
+        self.read_range_blocking(disk, first, self.commit().index)
     }
 
     fn read_range_blocking(

@@ -10,6 +10,7 @@ use raftlog_consumer_model::calls::{
 use raftlog_consumer_model::filter;
 use raftlog_consumer_model::settings::{ValidatedConsumerSettings, check_name};
 use raftlog_consumer_model::worker_name::WorkerName;
+use raftlog_expiry_planner::{ExpiryPlanner, StartRejection};
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::GROUPS_MAX;
 use raftlog_planted::plant;
@@ -31,7 +32,6 @@ use crate::consumer::handlers::pool::QueuePoolHandler;
 use crate::consumer::handlers::pulls::PullHandler;
 use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::consumer::views::status::check_listing;
-use crate::expiry::ExpiryPlanner;
 use crate::{ConsumerContext, access, owner};
 
 /// Maximum number of consumers of an owner without the permission `admin`.
@@ -110,8 +110,17 @@ fn check_not_expired(
         overlapping.map(|(_, cutoff)| cutoff).max().unwrap_or_default()
     };
     match start_of(&call.request) {
-        Some(At::Index(_) | At::TimeMicros(_)) => expiry.check_start(position + 1, highest, context),
+        Some(At::Index(_) | At::TimeMicros(_)) => expiry
+            .check_start(position + 1, highest, &context.expiry)
+            .map_err(rejected_start),
         Some(At::First(_) | At::New(_)) | None => Ok(()),
+    }
+}
+
+fn rejected_start(rejection: StartRejection) -> ConsumerRejection {
+    match rejection {
+        StartRejection::Expired(cutoff) => ConsumerRejection::Expired(cutoff),
+        StartRejection::CutoffsUnknown => ConsumerRejection::NotLeading,
     }
 }
 
@@ -241,7 +250,12 @@ impl ConsumerLeaderEpochState {
                 if request.from_index > 0 && filter::matches(&consumer.settings().filter, &request.subject) {
                     let from = OperationIndex(request.from_index);
                     self.expiry
-                        .check_start(from, |cutoffs| cutoffs.of_subject(&request.subject), context)?;
+                        .check_start(
+                            from,
+                            |cutoffs| cutoffs.of_subject(&request.subject),
+                            &context.expiry,
+                        )
+                        .map_err(rejected_start)?;
                 }
                 // The search comes later, because its result must tell nothing about a subject outside the filter.
                 ConsumerQueueCommandHandler::of(consumer).check_redelivery(request)?;

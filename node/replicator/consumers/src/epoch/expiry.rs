@@ -1,19 +1,18 @@
-//! Connects [expiry](crate::expiry) with the consumers and the checkpoints of an epoch.
+//! Connects [expiry](raftlog_expiry_planner) with the consumers and the checkpoints of an epoch.
 
 use std::sync::Arc;
 
+use raftlog_expiry_planner::{ExpiryQueryId, ExpiryQueryResult};
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::proposal::ProposedChange;
 use raftlog_time::MonotonicTime;
 
 use super::ConsumerLeaderEpochState;
 use crate::ConsumerContext;
 use crate::consumer::handlers::erasure::ConsumerErasureHandler;
 use crate::consumer::views::unfinished::UnfinishedOperationsView;
-use crate::effect::ConsumerEffect;
-use crate::expiry::{ExpiryQueryId, ExpiryQueryResult};
 
 impl ConsumerLeaderEpochState {
     /// Has the consumers pass over the operations that have expired since the cutoffs were `earlier`. Usually no consumer has any.
@@ -24,7 +23,7 @@ impl ConsumerLeaderEpochState {
         context: &mut ConsumerContext,
     ) {
         plant!(ConsumerKeepsExpired, return);
-        let cutoffs = Arc::clone(&context.cutoffs);
+        let cutoffs = Arc::clone(&context.expiry.cutoffs);
         let mut has_changed = false;
         for (prefix, cutoff) in cutoffs
             .iter()
@@ -50,7 +49,7 @@ impl ConsumerLeaderEpochState {
         context: &mut ConsumerContext,
     ) {
         self.expiry
-            .query_completed(now, id, result, &self.consumers, context);
+            .query_completed(now, id, result, &self.consumers, &mut context.expiry);
     }
 
     pub(super) fn poll_expiry(
@@ -59,7 +58,8 @@ impl ConsumerLeaderEpochState {
         commit: OperationIndex,
         context: &mut ConsumerContext,
     ) {
-        self.expiry.poll(now, commit, &self.consumers, context);
+        self.expiry
+            .poll(now, commit, &self.consumers, &mut context.expiry);
         if self.store_through < self.expiry.to_store.held {
             self.store_positions_through(commit);
         }
@@ -68,17 +68,13 @@ impl ConsumerLeaderEpochState {
         plant!(CutoffBeforeCommandCommits, let is_settled = self.in_flight.is_none());
         if self.is_serving()
             && is_settled
-            && let Some(record) = self.expiry.propose(&self.consumers, context)
+            && let Some(record) = self.expiry.propose(&self.consumers, &context.expiry)
         {
-            self.in_flight = Some(self.committed_command);
-            context
-                .effects
-                .push(ConsumerEffect::Checkpoint(ConsumerStateDeltaCheckpoint {
-                    epoch: self.number,
-                    changes: Arc::default(),
-                    is_last: false,
-                    expiry: Some(Arc::new(record)),
-                }));
+            self.propose(
+                ProposedChange::Cutoffs(Arc::new(record)),
+                self.committed_command,
+                context,
+            );
         }
     }
 }

@@ -14,13 +14,17 @@ use std::sync::Arc;
 use raftlog_consumer_model::calls::{ConsumerRejection, Response};
 use raftlog_consumer_model::stored;
 use raftlog_consumer_model::stored::CHECKPOINT_INTERVAL;
+use raftlog_expiry_planner::ExpiryPlanner;
 use raftlog_model::codec::LogDecodeError;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{
     CHANGES_BYTES_MAX, KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup,
 };
 use raftlog_planted::plant;
-use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
+use raftlog_replicate_log::ConsumerCheckpoint;
+use raftlog_replicate_log::proposal::{
+    ProposalAnswer, ProposalId, ProposalOutcome, ProposedChange, ReplicatorProposal,
+};
 use raftlog_time::MonotonicTime;
 
 use crate::api::ConsumerCallId;
@@ -32,7 +36,6 @@ use crate::consumer::handlers::pool::QueuePoolHandler;
 use crate::consumer::handlers::pulls::PullHandler;
 use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::effect::ConsumerEffect;
-use crate::expiry::ExpiryPlanner;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
 use crate::{AT_ONCE, ConsumerContext, POSITION_INTERVAL};
 use views::PendingConsumerInfoRequest;
@@ -90,8 +93,9 @@ pub(crate) struct ConsumerLeaderEpochState {
     uncommitted_commands: BTreeMap<String, u64>,
     /// The numbers of the uncommitted commands that are bulk changes.
     bulk_retries: Vec<u64>,
-    /// Set while a checkpoint is uncommitted. Its commit makes the commands up to this number committed.
-    in_flight: Option<u64>,
+    last_proposal: u64,
+    /// The proposal that has no answer yet. Its commit makes the commands up to this number committed.
+    in_flight: Option<(ProposalId, u64)>,
     /// The earliest time for the next checkpoint.
     next_checkpoint: MonotonicTime,
     /// A consumer may have changed since the last checkpoint.
@@ -134,13 +138,14 @@ impl ConsumerLeaderEpochState {
             committed_command: 0,
             uncommitted_commands: BTreeMap::new(),
             bulk_retries: Vec::new(),
+            last_proposal: 0,
             in_flight: None,
             next_checkpoint: now,
             wants_checkpoint: false,
             store_through: OperationIndex(0),
             next_positions: now,
             is_full: false,
-            expiry: ExpiryPlanner::new(number, context),
+            expiry: ExpiryPlanner::new(number, &context.expiry),
             view_requests: Vec::new(),
             deferred_responses: VecDeque::new(),
         })
@@ -170,12 +175,29 @@ impl ConsumerLeaderEpochState {
         }
     }
 
-    /// Notes that the node has committed the checkpoint in flight. The next poll sends the responses that have waited for it.
-    pub(crate) fn checkpoint_committed(&mut self, context: &mut ConsumerContext) {
-        self.expiry.checkpoint_committed(context);
-        if let Some(command) = self.in_flight.take() {
-            self.committed_command = command;
+    /// Sends the one proposal that may be open. Its commit makes the commands up to `last_command` committed.
+    fn propose(&mut self, change: ProposedChange, last_command: u64, context: &mut ConsumerContext) {
+        assert_eq!(self.in_flight, None, "each checkpoint builds on a committed one");
+        self.last_proposal += 1;
+        let proposal = ReplicatorProposal {
+            epoch: self.number,
+            number: self.last_proposal,
+            change,
+        };
+        self.in_flight = Some((proposal.id(), last_command));
+        context.effects.push(ConsumerEffect::Propose(proposal));
+    }
+
+    /// Takes an answer of the node, which rejects only cutoffs. The next poll sends the responses that have waited for it.
+    pub(crate) fn answered(&mut self, answer: &ProposalAnswer, context: &mut ConsumerContext) {
+        let Some((_, command)) = self.in_flight.take_if(|(id, _)| *id == answer.id) else {
+            return;
+        };
+        self.expiry.answered(answer.outcome, &mut context.expiry);
+        if answer.outcome != ProposalOutcome::Committed {
+            return;
         }
+        self.committed_command = command;
         self.uncommitted_commands
             .retain(|_, command| *command > self.committed_command);
         self.bulk_retries
@@ -289,7 +311,7 @@ impl ConsumerLeaderEpochState {
                 self.complete_updates(now, context);
             }
         }
-        if context.expiry_request.is_some() {
+        if context.expiry.request.is_some() {
             for consumer in self.consumers.values_mut() {
                 QueuePoolHandler::of(consumer).index_expiring_prefixes(context);
             }
@@ -445,22 +467,20 @@ impl ConsumerLeaderEpochState {
             return;
         }
         let has_all_commands = !self.consumers.values().any(Consumer::has_unstored_command);
-        self.in_flight = Some(if has_all_commands {
+        let last_command = if has_all_commands {
             self.last_command
         } else {
             self.committed_command
-        });
+        };
         if is_last {
             self.phase = ConsumerLeaderEpochPhase::HandedOver;
         }
-        context
-            .effects
-            .push(ConsumerEffect::Checkpoint(ConsumerStateDeltaCheckpoint {
-                epoch: self.number,
-                changes: Arc::new(changes),
-                is_last,
-                expiry: None,
-            }));
+        let changes = Arc::new(changes);
+        self.propose(
+            ProposedChange::Checkpoint(ConsumerCheckpoint { changes, is_last }),
+            last_command,
+            context,
+        );
     }
 
     /// Responds to a call once all commands so far are committed.

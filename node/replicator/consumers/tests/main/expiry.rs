@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftlog_consumer_model::calls::ConsumerRejection;
-use raftlog_consumers::{
+use raftlog_expiry_planner::{
     ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex,
 };
 use raftlog_model::ids::OperationIndex;
@@ -12,6 +12,7 @@ use raftlog_proto::v1::{self, LeaseAction, LoggedOperation, PrefixExpiryState};
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_replicate_log::expiry::{CUTOFFS_MAX, ExpiryRecord, ExpiryReviewRequest, ExpiryRules};
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
+use raftlog_replicate_log::proposal::{AppendRejection, ProposalOutcome, ProposedChange};
 use raftlog_time::UnixMicros;
 
 use crate::pool::{park_all, pooled};
@@ -184,14 +185,7 @@ fn rule_acts_after_both_grace_periods_and_only_when_there_is_something_to_expire
     assert_eq!(fixture.review(61), 3, "a twentieth of the age has not passed");
     assert_eq!(fixture.review(62), 5);
     fixture.review(99);
-    assert_eq!(
-        fixture
-            .checkpoints
-            .iter()
-            .filter(|it| it.expiry.is_some())
-            .count(),
-        3
-    );
+    assert_eq!(fixture.proposed_cutoffs, 3);
 }
 
 #[test]
@@ -243,24 +237,24 @@ fn queues_in_the_pool_hold_back_only_their_prefix_and_end_at_the_second_age() {
 }
 
 #[test]
-fn discarded_proposal_counts_no_unfinished_operations() {
+fn rejected_proposal_counts_no_unfinished_operations() {
     let mut fixture = ConsumerFixture::with("j/1 j/2", defaults()).expiring("j/=20s..40s");
     fixture.commits = false;
     fixture.request_review(41);
     fixture.run_expiry_queries();
-    // The node confirms the proposal without appending it.
-    assert!(fixture.uncommitted.take().unwrap().expiry.is_some());
+    let proposal = fixture.uncommitted.take().unwrap();
+    assert!(matches!(proposal.change, ProposedChange::Cutoffs(_)));
     fixture.commits = true;
-    fixture.control(ConsumersControl::Committed);
+    fixture.answer_proposal(&proposal, ProposalOutcome::Rejected(AppendRejection::Outdated));
     assert_eq!(fixture.expiry.unfinished, 0);
     assert_eq!(fixture.review(43), 2);
     assert_eq!(fixture.expiry.unfinished, 2);
     assert_eq!(fixture.expiry.status[0].unfinished_operations, 2);
     fixture.fail_over();
-    fixture.checkpoints.clear();
+    fixture.proposed_cutoffs = 0;
     fixture.review(45);
     assert_eq!(fixture.expiry.status[0].unfinished_operations, 2);
-    assert!(fixture.checkpoints.iter().all(|it| it.expiry.is_none()));
+    assert_eq!(fixture.proposed_cutoffs, 0);
 }
 
 #[test]
@@ -323,11 +317,12 @@ fn full_disk_gets_only_the_checkpoint_that_a_cutoff_waits_for() {
     let mut fixture = ConsumerFixture::with("j/1 j/2", defaults()).expiring("j/=20s");
     fixture.control(ConsumersControl::Full(true));
     fixture.checkpoints.clear();
+    fixture.proposed_cutoffs = 0;
     fixture.finish_all_but(&[]);
     assert_eq!(fixture.review(19), 0);
-    assert_eq!(fixture.checkpoints, []);
+    assert_eq!((fixture.checkpoints.len(), fixture.proposed_cutoffs), (0, 0));
     assert_eq!(fixture.review(21), 2);
-    assert_eq!(fixture.checkpoints.len(), 2);
+    assert_eq!((fixture.checkpoints.len(), fixture.proposed_cutoffs), (1, 1));
 }
 
 #[test]

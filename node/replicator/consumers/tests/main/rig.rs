@@ -16,7 +16,10 @@ use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTa
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerSettings, LeaseAction, LoggedOperation};
 use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
-use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
+use raftlog_replicate_log::proposal::{
+    LogEnd, ProposalAnswer, ProposalOutcome, ProposedChange, ReplicatorProposal,
+};
+use raftlog_replicate_log::{ConsumerCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::expiry::ExpiryFixtureState;
@@ -61,8 +64,9 @@ pub(crate) struct ConsumerFixture {
     table: ReplicatedKvTable,
     /// Whether the node commits checkpoints.
     pub(crate) commits: bool,
-    pub(crate) uncommitted: Option<ConsumerStateDeltaCheckpoint>,
-    pub(crate) checkpoints: Vec<ConsumerStateDeltaCheckpoint>,
+    pub(crate) uncommitted: Option<ReplicatorProposal>,
+    pub(crate) checkpoints: Vec<ConsumerCheckpoint>,
+    pub(crate) proposed_cutoffs: usize,
     reads: VecDeque<ConsumerReadRequest>,
     last_call: u64,
     pub(crate) responses: BTreeMap<ConsumerCallId, CallResult>,
@@ -170,6 +174,7 @@ impl ConsumerFixture {
             commits: true,
             uncommitted: None,
             checkpoints: Vec::new(),
+            proposed_cutoffs: 0,
             reads: VecDeque::new(),
             last_call: 0,
             responses: BTreeMap::new(),
@@ -268,6 +273,14 @@ impl ConsumerFixture {
         stored::decode(&self.table).unwrap().remove(self.name.as_str())
     }
 
+    pub(crate) fn answer_proposal(&mut self, proposal: &ReplicatorProposal, outcome: ProposalOutcome) {
+        self.core.answered(&ProposalAnswer {
+            id: proposal.id(),
+            outcome,
+            log_end: LogEnd::default(),
+        });
+    }
+
     /// Does everything that needs no time.
     pub(crate) fn settle(&mut self) {
         loop {
@@ -290,21 +303,27 @@ impl ConsumerFixture {
                     }
                     ConsumerEffect::Expiry(effect) => self.expiry.take(effect),
                     ConsumerEffect::FilterNarrowed { queues, .. } => self.discarded_queues.push(queues),
-                    ConsumerEffect::Checkpoint(checkpoint) => {
-                        assert!(self.uncommitted.replace(checkpoint.clone()).is_none());
-                        self.checkpoints.push(checkpoint);
+                    ConsumerEffect::Propose(proposal) => {
+                        match &proposal.change {
+                            ProposedChange::Checkpoint(checkpoint) => {
+                                self.checkpoints.push(checkpoint.clone())
+                            }
+                            _ => self.proposed_cutoffs += 1,
+                        }
+                        assert!(self.uncommitted.replace(proposal).is_none());
                     }
                 }
             }
             assert!(self.core.deadline() > self.now, "a poll does all that is due");
             self.cost.cached_bytes_max = self.cost.cached_bytes_max.max(self.core.cached_bytes());
             let mut reads = self.reads.iter().enumerate();
-            if let Some(checkpoint) = self.uncommitted.take_if(|_| self.commits) {
-                self.table.apply(&checkpoint.changes);
-                if let Some(record) = &checkpoint.expiry {
-                    self.commit_expiry(record);
+            if let Some(proposal) = self.uncommitted.take_if(|_| self.commits) {
+                match &proposal.change {
+                    ProposedChange::Checkpoint(checkpoint) => _ = self.table.apply(&checkpoint.changes),
+                    ProposedChange::Cutoffs(record) => self.commit_expiry(record),
+                    other => panic!("{other:?}"),
                 }
-                self.core.control(self.now, ConsumersControl::Committed).unwrap();
+                self.answer_proposal(&proposal, ProposalOutcome::Committed);
             } else if let Some((at, found)) = reads.find_map(|(at, read)| Some((at, self.read(read)?))) {
                 if let ConsumerReadResult::Operations { operations, .. } = &found {
                     self.cost.bytes += operations.iter().map(weight).sum::<usize>();

@@ -241,9 +241,8 @@ impl ExecutionCore {
             return self.count_as_executed(log);
         }
         let last = log.commit();
-        plant!(ExecutedUncommitted, let last = log.last());
         let (count, bytes) = self.config.run_max();
-        while self.may_execute(log.commit()) {
+        while self.may_execute(last) {
             let first = self.outstanding.given().index + 1;
             // A state machine may acknowledge only whole submissions, so it always gets the rest of one.
             let needs_rest =

@@ -88,10 +88,10 @@ impl PendingAdminCommands {
         self.0.is_empty()
     }
 
-    /// Responds to the commands whose effect is durable. `reported` is the version of the last report of the parked set to the node.
+    /// Responds to the commands whose effect is durable. `proposed` is the number of the last proposal of the parked set.
     pub(super) fn respond(
         &mut self,
-        reported: u64,
+        proposed: u64,
         durable: ParkedOperationsDurability,
         effects: &mut dyn ExecutionEffectSink,
     ) {
@@ -99,7 +99,7 @@ impl PendingAdminCommands {
             let AdminCommandState::Applied(operations, wait) = pending else {
                 return true;
             };
-            let is_durable = wait.is_over(reported, durable);
+            let is_durable = wait.is_over(proposed, durable);
             if is_durable {
                 effects.request(ExecutorRequest::CommandResult(id, Ok(*operations)));
             }

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | 1 [`ParkedOperationsSavePhase::Changed`] | is in memory. The durable executed index is held before it | |
 //! | 2 [`ParkedOperationsSavePhase::Saving`] | is in the save that has begun: copies first, then the errors, then the manifest | |
-//! | 3 [`ParkedOperationsSavePhase::Saved`] | is on disk | the durable executed index, the mark, the beginning of an epoch, and the report to the node |
+//! | 3 [`ParkedOperationsSavePhase::Saved`] | is on disk | the durable executed index, the mark, the beginning of an epoch, and the proposal to the node |
 //! | 4 [`ParkedOperationsDurability`] | is committed, if only the leader's replicator executes | command responses, drop and skip notifications |
 //!
 //! One save runs at a time, and has every change before its beginning. So no change is at a later step than an earlier change.
@@ -31,13 +31,13 @@ impl ParkedOperationsSavePhase {
     }
 }
 
-/// How far the reports of an epoch are durable in the cluster.
+/// How far the proposals of an epoch are durable in the cluster.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ParkedOperationsDurability {
     /// Every replicator executes for itself.
     Locally,
-    /// The report of this version is committed.
-    Version(u64),
+    /// The proposal with this number is committed.
+    Proposal(u64),
     /// The set is not replicated, so a skip is durable only once the mark has passed it.
     Mark(OperationIndex),
 }
@@ -49,8 +49,8 @@ pub(super) struct ParkedOperationsDurabilityWait {
     pub(super) step: ParkedOperationsSavePhase,
     /// The last operation that the changes skip; 0 if they skip none.
     skips: OperationIndex,
-    /// The version of the report that has the changes, once they are saved.
-    version: Option<u64>,
+    /// The number of the proposal that has the changes, once they are saved.
+    proposal: Option<u64>,
 }
 
 impl ParkedOperationsDurabilityWait {
@@ -58,19 +58,19 @@ impl ParkedOperationsDurabilityWait {
         Self {
             step,
             skips,
-            version: None,
+            proposal: None,
         }
     }
 
-    /// `reported` is the version of the last report. Call this after every save, so that it waits for no later report than necessary.
-    pub(super) fn is_over(&mut self, reported: u64, durable: ParkedOperationsDurability) -> bool {
+    /// `proposed` is the number of the last proposal. Call this after every save, so that it waits for no later proposal than necessary.
+    pub(super) fn is_over(&mut self, proposed: u64, durable: ParkedOperationsDurability) -> bool {
         if self.step != ParkedOperationsSavePhase::Saved {
             return false;
         }
-        let version = *self.version.get_or_insert(reported);
+        let proposal = *self.proposal.get_or_insert(proposed);
         match durable {
             ParkedOperationsDurability::Locally => true,
-            ParkedOperationsDurability::Version(confirmed) => version <= confirmed,
+            ParkedOperationsDurability::Proposal(committed) => proposal <= committed,
             ParkedOperationsDurability::Mark(mark) => self.skips <= mark,
         }
     }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_during_a_save_waits_for_the_next_save_and_for_its_report() {
+    fn a_change_during_a_save_waits_for_the_next_save_and_for_its_proposal() {
         let mut wait =
             ParkedOperationsDurabilityWait::new(ParkedOperationsSavePhase::Changed, OperationIndex(0));
         for step in [
@@ -92,8 +92,8 @@ mod tests {
             assert!(!wait.is_over(1, ParkedOperationsDurability::Locally));
         }
         wait.step.reach(ParkedOperationsSavePhase::Saved);
-        assert!(!wait.is_over(2, ParkedOperationsDurability::Version(1)));
+        assert!(!wait.is_over(2, ParkedOperationsDurability::Proposal(1)));
         wait.step.reach(ParkedOperationsSavePhase::Saving);
-        assert!(wait.is_over(3, ParkedOperationsDurability::Version(2)));
+        assert!(wait.is_over(3, ParkedOperationsDurability::Proposal(2)));
     }
 }

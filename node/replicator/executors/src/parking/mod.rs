@@ -38,9 +38,9 @@ use raftlog_history::{ReplicatorDurableState, ReplicatorLogReader};
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_model::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_planted::plant;
+use raftlog_replicate_log::proposal::{ProposalAnswer, ProposalOutcome, ProposedChange, ReplicatorProposal};
 use raftlog_replicate_log::{
-    CommittedParkedOperations, LeadershipUpdate, LogOperation, OperationPosition, ParkedOperationsReport,
-    ReplicatorStreamId,
+    CommittedParkedOperations, LeadershipUpdate, LogOperation, OperationPosition, ReplicatorStreamId,
 };
 use raftlog_storage::{DiskBackend, DiskError, DiskOpOutcome, StorageOpenError};
 
@@ -89,8 +89,8 @@ pub struct ParkedOperationsCore {
     saving: Option<ParkedOperationsSaveInFlight>,
     /// The delay of writes has passed.
     is_due: bool,
-    /// The version of the last report to the node.
-    version: u64,
+    /// The number of the last proposal of a set.
+    last_proposal: u64,
     commands: PendingAdminCommands,
     counts: ParkedOperationCounts,
     /// How often the whole set was counted: after each save, and when an epoch began or ended.
@@ -111,9 +111,11 @@ struct ParkedOperationsEpochState {
         ParkedOperationsDurabilityWait,
         Vec<(OperationIndex, ParkedOperationState)>,
     )>,
-    /// The stream and the node's number for the epoch, if the node takes reports.
-    reports_to: Option<(ReplicatorStreamId, u64)>,
-    reported: Option<Arc<ParkedOperationSet>>,
+    /// The stream and the node's number for the epoch, if the node takes proposals.
+    proposes_to: Option<(ReplicatorStreamId, u64)>,
+    proposed: Option<Arc<ParkedOperationSet>>,
+    /// The number of the last proposal of this epoch that is committed, or 0.
+    committed_proposal: u64,
     /// The value that the executor was last told.
     may_park: bool,
 }
@@ -190,7 +192,7 @@ impl ParkedOperationsCore {
             settled_step: ParkedOperationsSavePhase::Saved,
             saving: None,
             is_due: false,
-            version: 0,
+            last_proposal: 0,
             commands: PendingAdminCommands::default(),
             counts: ParkedOperationCounts::default(),
             revision: 0,
@@ -268,10 +270,10 @@ impl ParkedOperationsCore {
         self.store.is_full()
     }
 
-    /// The version of the report that the durable executed index depends on.
-    pub fn version(&self) -> u64 {
-        let reported = self.epoch.as_ref().and_then(|epoch| epoch.reported.as_ref());
-        reported.map_or(0, |_| self.version)
+    /// The number of the proposal that the durable executed index depends on.
+    pub fn last_proposal(&self) -> u64 {
+        let proposed = self.epoch.as_ref().and_then(|epoch| epoch.proposed.as_ref());
+        proposed.map_or(0, |_| self.last_proposal)
     }
 
     fn of_stream(&mut self, stream: ReplicatorStreamId) -> &mut ParkedOperationsNodeUpdates {
@@ -437,8 +439,9 @@ impl ParkedOperationsCore {
             set: Arc::clone(&set),
             visible: ParkedOperationSet::clone(&set),
             undecided: Vec::new(),
-            reports_to: node.and_then(|node| Some((node.stream, node.parking.as_ref()?.epoch))),
-            reported: None,
+            proposes_to: node.and_then(|node| Some((node.stream, node.parking.as_ref()?.epoch))),
+            proposed: None,
+            committed_proposal: 0,
             may_park: takeover.may_park,
         });
         if self.config.parks && term.is_some() {
@@ -448,7 +451,7 @@ impl ParkedOperationsCore {
             takeover,
             leader_term: term,
         });
-        self.report(set, effects);
+        self.propose(set, effects);
         self.count();
     }
 
@@ -456,23 +459,33 @@ impl ParkedOperationsCore {
         self.config.parks && (self.is_replicated || !self.config.is_on_leader()) && !self.store.is_full()
     }
 
-    /// Sends the node a set of this epoch whose copies are on disk, unless it has that set.
-    fn report(&mut self, set: Arc<ParkedOperationSet>, effects: &mut dyn ExecutionEffectSink) {
+    /// Proposes a set of this epoch whose copies are on disk, unless it has that set.
+    fn propose(&mut self, set: Arc<ParkedOperationSet>, effects: &mut dyn ExecutionEffectSink) {
         if let Some(ParkedOperationsEpochState {
-            reports_to: Some((stream, epoch)),
-            reported,
+            proposes_to: Some((stream, epoch)),
+            proposed,
             ..
         }) = &mut self.epoch
-            && reported.as_ref() != Some(&set)
+            && proposed.as_ref() != Some(&set)
         {
-            self.version += 1;
-            *reported = Some(Arc::clone(&set));
-            let report = ParkedOperationsReport {
-                set,
+            self.last_proposal += 1;
+            *proposed = Some(Arc::clone(&set));
+            let proposal = ReplicatorProposal {
                 epoch: *epoch,
-                version: self.version,
+                number: self.last_proposal,
+                change: ProposedChange::Parked(set),
             };
-            effects.push(ExecutionEffect::Parking(*stream, report));
+            effects.push(ExecutionEffect::Propose(*stream, proposal));
+        }
+    }
+
+    /// Takes the node's answer to a proposal of the parked set.
+    pub fn answered(&mut self, stream: ReplicatorStreamId, answer: &ProposalAnswer) {
+        if let Some(epoch) = &mut self.epoch
+            && epoch.proposes_to == Some((stream, answer.id.epoch))
+            && answer.outcome == ProposalOutcome::Committed
+        {
+            epoch.committed_proposal = answer.id.number;
         }
     }
 
@@ -625,13 +638,13 @@ impl ParkedOperationsCore {
         let node = self.node.as_ref().and_then(|node| node.parking.as_ref());
         let durable = match (execution.mark(), node) {
             (None, _) => ParkedOperationsDurability::Locally,
-            (Some(_), Some(node)) if self.is_replicated => {
-                ParkedOperationsDurability::Version(node.confirmed)
-            }
+            (Some(_), Some(_)) if self.is_replicated => ParkedOperationsDurability::Proposal(
+                self.epoch.as_ref().map_or(0, |epoch| epoch.committed_proposal),
+            ),
             (Some(mark), _) => ParkedOperationsDurability::Mark(mark.index),
         };
         self.decide(durable, effects);
-        self.commands.respond(self.version, durable, effects);
+        self.commands.respond(self.last_proposal, durable, effects);
     }
 
     /// Makes the durable drops and skips visible to clients.
@@ -639,7 +652,7 @@ impl ParkedOperationsCore {
         let Some(epoch) = &mut self.epoch else { return };
         for (_, decided) in epoch
             .undecided
-            .extract_if(.., |(wait, _)| wait.is_over(self.version, durable))
+            .extract_if(.., |(wait, _)| wait.is_over(self.last_proposal, durable))
         {
             for &(index, state) in &decided {
                 self.counts
@@ -683,7 +696,7 @@ impl ParkedOperationsCore {
             let held = execution.held().filter(|_| !self.is_saved());
             execution
                 .hold_at(held.map(|held| std::cmp::max_by_key(held, executed, |position| position.index)));
-            self.report(set, effects);
+            self.propose(set, effects);
         }
         self.store
             .forget_details(self.epoch.as_ref().map(|epoch| &epoch.visible));

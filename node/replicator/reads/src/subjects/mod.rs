@@ -167,10 +167,8 @@ pub struct SubjectIndexConfig {
     pub directory: PathBuf,
     /// When a table is full.
     pub limits: MemtableLimits,
-    /// The last operation that earlier processes have committed.
+    /// The last operation that earlier processes have left in the log.
     pub commit: OperationPosition,
-    /// The last operation that they have left in the log.
-    pub last: OperationIndex,
     /// Cancelled when the process shuts down.
     pub stopping: CancellationToken,
 }
@@ -196,7 +194,7 @@ impl SubjectIndex {
             has_schedules: watch::Sender::new(false),
             metrics: SubjectIndexMetrics::default(),
         });
-        (Self(Arc::clone(&shared)), shared.maintain(setup.last))
+        (Self(Arc::clone(&shared)), shared.maintain(setup.commit.index))
     }
 
     /// Adds the metrics of the index.

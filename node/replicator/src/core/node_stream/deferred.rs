@@ -35,7 +35,7 @@ impl DeferredNodeMessages {
 
 fn weight(message: &ToReplicator) -> usize {
     let content: usize = match message {
-        ToReplicator::Feed { operations, .. } => operations.iter().map(LogOperation::weight).sum(),
+        ToReplicator::Feed(operations) => operations.iter().map(LogOperation::weight).sum(),
         ToReplicator::Restore { data, .. } | ToReplicator::Query { query: data, .. } => data.len(),
         // These are few, so an estimate is enough.
         ToReplicator::Copied(_) | ToReplicator::Parking(_) => COPIED_BYTES_MAX,

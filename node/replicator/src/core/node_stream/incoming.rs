@@ -2,7 +2,7 @@
 //! needs.
 //!
 //! The previous state remains valid until the whole snapshot is on disk. A single write makes it durable: it
-//! truncates the uncommitted operations and records that the log begins at the snapshot's position, and that
+//! records that the log begins at the snapshot's position, and that
 //! everything up to there is executed. Only then does the log drop its segments. If a crash prevents that,
 //! the next start repeats it.
 //!

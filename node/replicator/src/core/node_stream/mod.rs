@@ -1,16 +1,17 @@
-//! The stream of the node: who has opened it, how far both logs agree, and the snapshots on it.
+//! The stream of the node: who has opened it, and the operations and snapshots on it.
 
 pub(super) mod admission;
 pub(super) mod deferred;
 pub(super) mod feed;
 pub(super) mod incoming;
+pub(super) mod partial_submission;
 
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_executors::{ExecutorRequest, ExecutorSnapshotState};
-use raftlog_history::ReplicatorLog;
+use raftlog_history::{ReplicatorLog, TimestampedLogPosition};
 use raftlog_model::feature::FeatureLevel;
-use raftlog_model::ids::{ClusterId, MemberId, OperationIndex};
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{
@@ -24,6 +25,7 @@ use super::effect::{
 };
 use feed::{FeedRejection, NodeStreamStartOutcome};
 use incoming::{ExecutorRestoreTarget, IncomingSnapshot};
+use partial_submission::PartialSubmission;
 
 /// The node's open stream, if any, and the facts that outlast a stream.
 #[derive(Debug, Default)]
@@ -49,10 +51,12 @@ struct InboundNodeStreamState {
     id: ReplicatorStreamId,
     cluster: ClusterId,
     member: MemberId,
-    /// Both logs are known to agree up to here: `commit ≤ agreed ≤ last`. Absent until the node has sent
-    /// `Start`, and from the announcement of a snapshot until that has replaced the log.
-    agreed: Option<OperationIndex>,
-    /// The snapshot that the node is sending. Only present while `agreed` is absent.
+    /// Operations may follow. False until the node has sent `Start`, and from the announcement of a snapshot until that has replaced
+    /// the log.
+    is_started: bool,
+    /// Empty unless `is_started`.
+    partial: PartialSubmission,
+    /// The snapshot that the node is sending. Absent if `is_started`.
     incoming: Option<IncomingSnapshot>,
     /// The log is to begin after this position, as soon as the executor has finished its operations.
     later_beginning: Option<OperationPosition>,
@@ -66,15 +70,7 @@ struct InboundNodeStreamState {
 
 impl NodeConnectionState {
     pub(super) fn assert_invariants(&self, log: &ReplicatorLog) {
-        if let Some(stream) = &self.stream
-            && let Some(agreed) = stream.agreed
-        {
-            let commit = log.commit().index;
-            let last = log.last().index;
-            assert!(
-                commit <= agreed && agreed <= last,
-                "commit {commit} <= agreed {agreed} <= last {last}"
-            );
+        if let Some(stream) = self.stream.as_ref().filter(|stream| stream.is_started) {
             assert!(
                 stream.incoming.is_none() && !log.is_installing(),
                 "no operations are taken while a snapshot is restored"
@@ -88,11 +84,14 @@ impl NodeConnectionState {
 
     /// The stream, if operations may follow on it.
     pub(super) fn started(&self) -> Option<ReplicatorStreamId> {
-        self.stream().filter(|_| self.agreed().is_some())
+        self.stream
+            .as_ref()
+            .filter(|stream| stream.is_started)
+            .map(|stream| stream.id)
     }
 
-    pub(super) fn agreed(&self) -> Option<OperationIndex> {
-        self.stream.as_ref()?.agreed
+    pub(super) fn partial_submission(&self) -> Option<&PartialSubmission> {
+        self.stream.as_ref().map(|stream| &stream.partial)
     }
 
     /// The cluster and member ID of the connected node.
@@ -141,7 +140,8 @@ impl NodeConnectionState {
             id,
             cluster: hello.cluster_id,
             member: hello.member_id,
-            agreed: None,
+            is_started: false,
+            partial: PartialSubmission::default(),
             incoming: None,
             later_beginning: None,
             installing: false,
@@ -182,52 +182,55 @@ impl NodeConnectionState {
         commit: OperationIndex,
         needs_state: bool,
         config: &ReplicatorCoreConfig,
-        log: &mut ReplicatorLog,
-        effects: &mut Vec<ReplicatorCoreEffect>,
+        log: &ReplicatorLog,
     ) -> Result<(), FeedRejection> {
         if let Some(stream) = &mut self.stream {
-            match feed::reconcile(log, config, action, needs_state, effects)? {
-                NodeStreamStartOutcome::AgreedThrough(index) => {
-                    stream.agreed = Some(index);
-                    stream.incoming = None;
-                }
-                NodeStreamStartOutcome::LaterBeginning(position) => {
-                    stream.agreed = None;
-                    stream.incoming = None;
-                    stream.later_beginning = Some(position);
-                }
-                NodeStreamStartOutcome::Snapshot(incoming) => {
-                    stream.agreed = None;
-                    stream.incoming = Some(incoming);
-                }
+            let outcome = feed::reconcile(log, config, action, needs_state)?;
+            stream.is_started = false;
+            stream.partial = PartialSubmission::default();
+            stream.incoming = None;
+            match outcome {
+                NodeStreamStartOutcome::Operations => stream.is_started = true,
+                NodeStreamStartOutcome::LaterBeginning(position) => stream.later_beginning = Some(position),
+                NodeStreamStartOutcome::Snapshot(incoming) => stream.incoming = Some(incoming),
             }
             self.ready_at.get_or_insert(commit);
         }
         Ok(())
     }
 
-    /// Appends the node's operations to the log. Returns the last index up to which both logs agree.
+    /// Checks the node's next operations, and returns those that may enter the log. With `more_follow`, the last submission may be
+    /// incomplete.
     pub(super) fn feed(
         &mut self,
         operations: Vec<LogOperation>,
-        config: &ReplicatorCoreConfig,
-        log: &mut ReplicatorLog,
+        more_follow: bool,
+        node: NodeNumber,
+        log: &ReplicatorLog,
         effects: &mut Vec<ReplicatorCoreEffect>,
-    ) -> Result<OperationIndex, FeedRejection> {
-        let Some(agreed) = self.stream.as_mut().and_then(|stream| stream.agreed.as_mut()) else {
+    ) -> Result<Vec<LogOperation>, FeedRejection> {
+        let Some(stream) = self.stream.as_mut().filter(|stream| stream.is_started) else {
             return Err(FeedRejection::Protocol(anyhow!(
                 "it sent operations before the start message"
             )));
         };
         if !operations.is_empty() {
             effects.push(ReplicatorCoreEffect::Trace(
-                ReplicatorProgressMessage::Replicated {
-                    from: config.log.node,
-                },
+                ReplicatorProgressMessage::Replicated { from: node },
             ));
         }
-        *agreed = feed::append_all(log, config.log.node, *agreed, operations, effects)?;
-        Ok(*agreed)
+        let mut previous = stream
+            .partial
+            .last()
+            .map_or(log.end(), TimestampedLogPosition::of);
+        for operation in &operations {
+            feed::check_operation(operation, previous, log.commit().index, node)?;
+            previous = TimestampedLogPosition::of(operation);
+        }
+        stream
+            .partial
+            .continue_with(operations, more_follow)
+            .map_err(FeedRejection::Protocol)
     }
 
     pub(super) fn lower_ready_at(&mut self, commit: OperationIndex) {
@@ -237,7 +240,7 @@ impl NodeConnectionState {
     /// Sends the progress, if it has changed.
     pub(super) fn report(&mut self, progress: ReplicatorProgress, effects: &mut Vec<ReplicatorCoreEffect>) {
         if let Some(stream) = &mut self.stream
-            && stream.agreed.is_some()
+            && stream.is_started
             && stream.reported.replace(progress) != Some(progress)
         {
             effects.push(ReplicatorCoreEffect::Progress(stream.id, progress));
@@ -258,7 +261,7 @@ impl NodeConnectionState {
         take: impl FnOnce(&mut Vec<ReplicatorCoreEffect>) -> Option<(OperationPosition, ExecutorSnapshotState)>,
     ) {
         if let Some(stream) = &mut self.stream
-            && stream.agreed.is_some()
+            && stream.is_started
             && let Some(id) = stream.snapshot_request
             && let Some((position, state)) = take(effects)
         {
@@ -344,7 +347,7 @@ impl NodeConnectionState {
     ) {
         let Some(stream) = &mut self.stream else { return };
         if std::mem::take(&mut stream.installing) {
-            stream.agreed = Some(position.commit.index);
+            stream.is_started = true;
         } else {
             // This stream was opened meanwhile, and has not received a position.
             effects.push(ReplicatorCoreEffect::Position(stream.id, position));

@@ -3,6 +3,7 @@
 use raftlog_executors::{ExecutorEvent, ExecutorRequest};
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
+use raftlog_replicate_log::proposal::{ProposedChange, ReplicatorProposal};
 
 use super::{ReplicatorCore, ReplicatorPhase};
 use crate::core::effect::{NodeStreamRejection, ReplicatorCoreEffect};
@@ -66,7 +67,12 @@ impl ReplicatorCore {
                 if self.execution.outputs_fetched(outputs.after)
                     && let Some(stream) = self.link.stream()
                 {
-                    self.effects.push(ReplicatorCoreEffect::Outputs(stream, outputs));
+                    let proposal = ReplicatorProposal {
+                        epoch: self.outputs_epoch,
+                        number: outputs.after,
+                        change: ProposedChange::Outputs(outputs),
+                    };
+                    self.effects.push(ReplicatorCoreEffect::Propose(stream, proposal));
                 }
             }
             ExecutorEvent::ExecutorDetached => self.executor_detached(),
@@ -89,9 +95,8 @@ impl ReplicatorCore {
         }
     }
 
-    /// Whether too many operations wait for the executor, so that the log would grow without limit.
-    /// Uncommitted operations do not count: the node can only report their commit if the replicator reads its
-    /// messages. Nor does anything count before the node has sent `Start`.
+    /// Whether too many operations wait for the executor, so that the log would grow without limit. Nothing counts before the node has
+    /// sent `Start`.
     pub(super) fn waits_for_executor(&self) -> bool {
         self.link.started().is_some()
             && self.execution.can_catch_up(self.log.commit().index)

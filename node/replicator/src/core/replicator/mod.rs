@@ -23,7 +23,7 @@ use raftlog_replicate_log::{ErasureProgress, LogOperation, ReplicatorStreamId};
 use raftlog_storage::{DiskBackend, StorageOpenError};
 
 use super::config::ReplicatorCoreConfig;
-use super::effect::{NodeStreamRejection, ReplicatorCoreEffect, ReplicatorNotice};
+use super::effect::{NodeStreamRejection, ReplicatorCoreEffect, ReplicatorNotice, ReplicatorProgressMessage};
 use super::event::ReplicatorCoreEvent;
 use super::node_stream::NodeConnectionState;
 use super::node_stream::deferred::DeferredNodeMessages;
@@ -51,6 +51,8 @@ pub struct ReplicatorCore {
     state_snapshot: OperationIndex,
     /// From the last [`Start`](crate::core::ToReplicator::Start); 0 with an explicit `--retain-all`, whose executor gets every operation.
     new_member_after: OperationIndex,
+    /// From the last [`OutputsWanted`](crate::core::ToReplicator::OutputsWanted).
+    outputs_epoch: u64,
     effects: Vec<ReplicatorCoreEffect>,
 }
 
@@ -73,10 +75,12 @@ impl ReplicatorCore {
         disk: &mut dyn DiskBackend,
         random: &mut dyn rand::Rng,
     ) -> Result<Self, StorageOpenError> {
-        let (pairing, mut log, state) = raftlog_history::open(&config.log, disk, random)?;
+        let (pairing, log, state) = raftlog_history::open(&config.log, disk, random)?;
         let mut effects = Vec::new();
         if log.commit().index > OperationIndex(0) {
-            log.finish_commit(&mut effects);
+            effects.push(ReplicatorCoreEffect::Trace(ReplicatorProgressMessage::Committed(
+                log.commit().index,
+            )));
         }
         // With a cap, a snapshot may replace the log, and no start message follows that would end the wait.
         let awaits_snapshot = config.starts_from_snapshot
@@ -88,6 +92,7 @@ impl ReplicatorCore {
             announced_lacking: None,
             state_snapshot: OperationIndex(0),
             new_member_after: OperationIndex(0),
+            outputs_epoch: 0,
             pairing,
             log,
             execution: ExecutionCore::new(config.execution.clone(), state.executed, state.mark),

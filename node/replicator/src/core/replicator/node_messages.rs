@@ -4,8 +4,9 @@ use anyhow::anyhow;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
+use raftlog_replicate_log::proposal::Proposer;
 use raftlog_replicate_log::{
-    CopiedOperations, NodeHandshake, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
+    CopiedOperations, LogOperation, NodeHandshake, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 use super::{ReplicatorCore, ReplicatorPhase};
@@ -83,7 +84,7 @@ impl ReplicatorCore {
 
     pub(super) fn has_to_defer(&self, message: &ToReplicator) -> bool {
         match message {
-            ToReplicator::Feed { .. } | ToReplicator::Copied(_) => self.is_deferring(),
+            ToReplicator::Feed(_) | ToReplicator::Copied(_) => self.is_deferring(),
             // These depend on no earlier operation, and neither do the messages that the driver handles itself.
             ToReplicator::Cutoffs(_)
             | ToReplicator::ReadIndexResponse { .. }
@@ -133,12 +134,7 @@ impl ReplicatorCore {
                 new_member_after,
             } => {
                 self.awaits_snapshot &= snapshot_follows;
-                if !snapshot_follows
-                    && matches!(
-                        action,
-                        ReplicatorStartAction::ResumeFrom(_) | ReplicatorStartAction::TruncateTo(_)
-                    )
-                {
+                if !snapshot_follows && matches!(action, ReplicatorStartAction::ResumeFrom(_)) {
                     self.no_snapshot_helps()?;
                 }
                 if !self.config.retain_all {
@@ -147,12 +143,9 @@ impl ReplicatorCore {
                 self.start(action, commit)?;
                 self.log.attributes_announced(attributes_from);
             }
-            ToReplicator::Feed { operations, commit } => {
-                if !operations.is_empty() {
-                    self.log.note_source(OperationIndex(0));
-                }
-                let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
-                self.commit_to(commit.min(agreed));
+            ToReplicator::Feed(operations) => {
+                self.log.note_source(OperationIndex(0));
+                self.append(operations, false)?;
             }
             ToReplicator::Leading(leading) => {
                 self.execution
@@ -199,7 +192,15 @@ impl ReplicatorCore {
             ToReplicator::StateSnapshot(index) => self.state_snapshot = index,
             ToReplicator::SealHistory { retain_all } => self.log.permit_sealing(retain_all, effects),
             ToReplicator::Copied(copied) => self.append_copied(&copied)?,
-            ToReplicator::OutputsWanted { after } => self.execution.outputs_wanted(Some(after)),
+            ToReplicator::OutputsWanted { epoch, after } => {
+                self.outputs_epoch = epoch;
+                self.execution.outputs_wanted(Some(after));
+            }
+            ToReplicator::Answer(answer) => match answer.id.proposer {
+                Proposer::Executor => self.parking.answered(stream, &answer),
+                // The node asks for the next outputs, and the driver passes the other answers to their cores.
+                Proposer::StateMachine | Proposer::Consumers | Proposer::Schedules => {}
+            },
             ToReplicator::TakeSnapshot { id } => self.link.snapshot_requested(id),
             ToReplicator::Restore { offset, data } => self.restore_chunk(offset, &data)?,
             ToReplicator::SnapshotKept { index } => {
@@ -230,20 +231,8 @@ impl ReplicatorCore {
                 first.trim_hole_before(committed + 1);
             }
         }
-        // Readers see what is committed, so the start of a submission waits for its rest. A hole does not wait, because it has to reach
-        // the disk together with its cutoffs.
-        let last_whole = operations
-            .iter()
-            .rfind(|it| it.ends_submission() || it.is_hole() || !copied.more_follow);
-        let commit = last_whole.map_or(committed, |operation| operation.index);
         self.log.note_source(copied.erasures_applied_through());
-        let agreed = self
-            .link
-            .feed(operations, &self.config, &mut self.log, &mut self.effects);
-        if agreed.is_err() && copied.has_holes() {
-            self.log.truncate(committed + 1, &mut self.effects);
-        }
-        self.commit_to(commit.min(agreed?));
+        self.append(operations, copied.more_follow)?;
         plant!(CopyWithoutCutoffs, return Ok(()));
         self.log.raise_cutoffs(&copied.cutoffs);
         Ok(())
@@ -256,25 +245,14 @@ impl ReplicatorCore {
         }
         self.parking.abandon_snapshot();
         let needs_state = self.execution.needs_state() || self.wants_snapshot();
-        self.link.start(
-            action,
-            commit,
-            needs_state,
-            &self.config,
-            &mut self.log,
-            &mut self.effects,
-        )?;
+        self.link
+            .start(action, commit, needs_state, &self.config, &self.log)?;
         self.pair(matches!(action, ReplicatorStartAction::WaitUntil(_)));
         if let ReplicatorStartAction::WaitUntil(until) = action {
             let node = self.config.log.node;
             self.notice(ReplicatorNotice::Waiting { node, until });
         }
-        // The agreed index belongs to the stream, so it is read before `check_executor_state`, which may close the stream.
-        let agreed = self.link.agreed();
         self.check_executor_state();
-        if let Some(agreed) = agreed {
-            self.commit_to(commit.min(agreed));
-        }
         Ok(())
     }
 
@@ -313,19 +291,24 @@ impl ReplicatorCore {
         self.pairing.pair(cluster, member);
     }
 
-    /// Advances the commit index to `index`, if that is higher.
-    fn commit_to(&mut self, index: OperationIndex) {
-        let before = self.log.commit().index;
-        if index <= before {
-            return;
+    /// Takes the next operations. With `more_follow`, the last submission may be incomplete.
+    fn append(&mut self, operations: Vec<LogOperation>, more_follow: bool) -> Result<(), FeedRejection> {
+        let node = self.config.log.node;
+        let operations = self
+            .link
+            .feed(operations, more_follow, node, &self.log, &mut self.effects)?;
+        if operations.is_empty() {
+            return Ok(());
         }
-        self.log.commit_to(index, &mut self.effects);
+        let before = self.log.commit().index;
+        self.log.append(operations, &mut self.effects);
         self.execution
             .skip_executed_elsewhere(before, self.new_member_after, &self.log.reader());
         self.adopt_when_known();
-        self.log.finish_commit(&mut self.effects);
         self.execute_more();
-        self.read_indexes.committed(index, &mut self.effects);
+        self.read_indexes
+            .committed(self.log.commit().index, &mut self.effects);
+        Ok(())
     }
 
     /// Drops the node's stream and everything that depends on it, and returns its ID. It does not notify the driver: unless the stream has

@@ -6,23 +6,23 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{ReplicatorPosition, ReplicatorProgress};
 
 use super::ReplicatorCore;
+use crate::core::node_stream::partial_submission::PartialSubmission;
 use crate::core::status::{ReplicatorCoreStatus, ReplicatorReadiness};
 
 impl ReplicatorCore {
     /// The position that a node receives when it connects.
     pub fn position(&self) -> ReplicatorPosition {
         let first = self.log.first_index();
-        let last = self.log.last();
+        let commit = self.log.commit();
         ReplicatorPosition {
             cluster_id: self.pairing.cluster(),
             member_id: self.pairing.member(),
-            first_index: if last.index < first {
+            first_index: if commit.index < first {
                 OperationIndex(0)
             } else {
                 first
             },
-            last,
-            commit: self.log.commit(),
+            commit,
             executed: self.execution.executed(),
             needs_state: self.execution.needs_state(),
             on_leader: self.execution.is_on_leader(),
@@ -39,8 +39,9 @@ impl ReplicatorCore {
     /// The indexes that the node is told whenever they change.
     pub fn progress(&self) -> ReplicatorProgress {
         let on_disk = self.log.writing().durable_executed();
+        let waiting = self.link.partial_submission().and_then(PartialSubmission::last);
         ReplicatorProgress {
-            last_index: self.log.last().index,
+            last_index: waiting.map_or(self.log.commit().index, |operation| operation.index),
             commit_index: self.log.commit().index,
             executed_index: self.execution.executed().index,
             durable_executed_index: self.execution.durable_executed(on_disk).index,
@@ -48,7 +49,7 @@ impl ReplicatorCore {
             first_index: self.log.first_index(),
             disk_full: self.log.is_disk_full(),
             wake_at: self.execution.wake_at(),
-            parking_version: self.parking.version(),
+            parking_proposal: self.parking.last_proposal(),
             last_output: self.execution.last_output(),
             history: self.log.kept_history(),
             wanted_snapshot: if self.config.execution.executor.has_state() {
@@ -91,7 +92,6 @@ impl ReplicatorCore {
             history_cut_short: compaction.is_cut_short(),
             retain_all: self.log.keeps_history(),
             first_index: position.first_index,
-            last: position.last,
             commit: position.commit,
             attributes_from: self.log.committed_attributes_from(),
             executed: position.executed,
@@ -103,7 +103,9 @@ impl ReplicatorCore {
             executing_operations: self.execution.operations(),
             parked: self.parking.counts(),
             waits_for_executor: self.waits_for_executor(),
-            unpersisted_bytes: writing.unpersisted_bytes() + self.deferred.bytes(),
+            unpersisted_bytes: writing.unpersisted_bytes()
+                + self.deferred.bytes()
+                + self.link.partial_submission().map_or(0, PartialSubmission::bytes),
             cached_bytes: self.log.cached_bytes(),
             wal_bytes: wal.disk_bytes(),
             chunk_bytes: self.log.chunk_bytes(),

@@ -124,8 +124,7 @@ impl ReplicatorCore {
             return;
         }
         if let Some(position) = self.link.take_later_beginning() {
-            self.log
-                .install(position, &self.durable_state(), &mut self.effects);
+            self.log.install(position, &self.durable_state());
             self.parking.log_begins_later();
             // No state comes with the position. A state machine reports its own again, and then gets a snapshot.
             return self.reattach_state_machine();
@@ -136,9 +135,7 @@ impl ReplicatorCore {
         };
         let position = snapshot.position();
         if position.index > commit {
-            return self
-                .log
-                .install(position, &self.durable_state(), &mut self.effects);
+            return self.log.install(position, &self.durable_state());
         }
         // Only the executor lacked this state. The log goes further than the snapshot, and stays.
         if snapshot.restore().is_some() {

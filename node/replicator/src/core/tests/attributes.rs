@@ -22,10 +22,11 @@ fn log_across_upgrade() -> Vec<LogOperation> {
 #[test]
 fn attributes_survive_a_restart_and_their_beginning_is_reported_once_committed() {
     let ours = log_across_upgrade();
-    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 2);
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours[..2]);
     assert_eq!(fixture.core.status().attributes_from, OperationIndex(0));
     fixture.restart_after_power_failure();
-    fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 4);
+    fixture.feed(stream, &ours[2..]);
     fixture.settle();
     fixture.restart_after_power_failure();
     let status = fixture.core.status();
@@ -40,10 +41,12 @@ fn attributes_survive_a_restart_and_their_beginning_is_reported_once_committed()
 #[test]
 fn a_truncated_raise_is_forgotten() {
     let ours = log_across_upgrade();
-    let (mut fixture, stream) = ReplicatorFixture::holding(&ours, 2);
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours[..2]);
+    fixture.restart_with_uncommitted(&ours[2..]);
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 4);
     let plain = follows(ours[1].position(), 2, "plain");
     let timed = follows_at(plain.position(), 5, "timed");
-    fixture.feed(stream, &[plain, timed], 4);
+    fixture.feed(stream, &[plain, timed]);
     fixture.settle();
     fixture.restart_after_power_failure();
     assert_eq!(fixture.core.status().attributes_from, OperationIndex(4));
@@ -87,13 +90,13 @@ fn an_operation_that_breaks_the_chain_of_attributes_is_fatal_also_after_a_restar
         (follows(last, 1, "next"), Some("operation 5 has no time")),
         (altered, Some("the attributes hash of operation 5")),
     ] {
-        for (commit, restarts) in [(4, false), (4, true), (3, true)] {
-            let (mut fixture, _) = ReplicatorFixture::holding(&ours, commit);
+        for restarts in [false, true] {
+            let (mut fixture, _) = ReplicatorFixture::holding(&ours);
             if restarts {
                 fixture.restart_after_power_failure();
             }
-            let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), commit);
-            fixture.feed(stream, std::slice::from_ref(&next), 5);
+            let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
+            fixture.feed(stream, std::slice::from_ref(&next));
             match (fatal(&fixture.other_effects), problem) {
                 (Some(why), Some(problem)) => assert!(why.contains(problem), "{why}"),
                 (why, problem) => assert_eq!(why, problem),

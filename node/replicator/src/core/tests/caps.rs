@@ -46,7 +46,7 @@ fn first_after_feeding(fixture: &mut ReplicatorFixture, log: &[LogOperation]) ->
     let held = usize::try_from(fixture.core.status().commit.index.0).unwrap();
     fixture.settle();
     for five in log[held..].chunks(5) {
-        fixture.feed(stream, five, five.last().unwrap().index.0);
+        fixture.feed(stream, five);
         fixture.settle();
     }
     fixture.core.progress().first_index.0
@@ -85,10 +85,7 @@ fn dropping_stops_before_the_oldest_pending_schedule() {
         "$schedule/a#x",
         ScheduleRecord::Cancelled.encode().to_vec(),
     );
-    let stream = connect_with_snapshot(&mut fixture);
-    fixture.feed(stream, &uncommitted[60..], 60);
-    fixture.settle();
-    fixture.restart_after_power_failure();
+    fixture.restart_with_uncommitted(&uncommitted[60..]);
     append_orders(&mut log, 5);
     assert_eq!(
         first_after_feeding(&mut fixture, &log),
@@ -129,7 +126,7 @@ fn a_cap_frees_a_disk_that_has_no_space_for_its_state() {
     let stream = connect(&mut fixture, NODE_DROPS);
     fixture.disk.limit_to(fixture.disk.used_bytes());
     for operation in &log[100..] {
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         for _ in 0..20 {
             let _ = fixture.disk_step() || fixture.execute_step() || fixture.wake_step();
         }
@@ -142,8 +139,8 @@ fn a_cap_frees_a_disk_that_has_no_space_for_its_state() {
     fixture.config = capped(10, 1_000);
     fixture.restart_after_kill();
     let stream = connect_with_snapshot(&mut fixture);
-    let held = usize::try_from(fixture.core.status().last.index.0).unwrap();
-    fixture.feed(stream, &log[held..], 300);
+    let held = usize::try_from(fixture.core.status().commit.index.0).unwrap();
+    fixture.feed(stream, &log[held..]);
     for _ in 0..5_000 {
         let _ = fixture.disk_step() || fixture.execute_step() || fixture.wake_step();
     }
@@ -176,7 +173,7 @@ fn unexecuted_chunks_count_towards_the_limit_of_a_cap() {
     let stream = connect_with_snapshot(&mut fixture);
     let log = long_log(200);
     let taken = log.iter().take_while(|operation| {
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         while fixture.disk_step() || fixture.wake_step() {}
         fixture.core.accepts_feed()
     });
@@ -225,8 +222,8 @@ impl ErasingNode {
 
     fn feed(&self, fixture: &mut ReplicatorFixture, stream: ReplicatorStreamId) {
         if fixture.core.accepts_feed() {
-            let held = usize::try_from(fixture.core.status().last.index.0).unwrap();
-            fixture.feed(stream, &self.log[held..], self.log.len() as u64);
+            let held = usize::try_from(fixture.core.status().commit.index.0).unwrap();
+            fixture.feed(stream, &self.log[held..]);
         }
     }
 

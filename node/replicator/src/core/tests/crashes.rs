@@ -77,7 +77,6 @@ impl SimUpstreamNode {
         self.term += 1;
         let keep = fixture.random.random_range(self.commit..=self.last());
         self.log.truncate(usize::try_from(keep).unwrap());
-        self.fed = self.fed.min(keep);
         self.grow(fixture);
     }
 
@@ -94,12 +93,9 @@ impl SimUpstreamNode {
         );
         assert!(position.commit.index <= OperationIndex(self.commit));
         let mut restoring = None;
-        let action = if position.last.index >= OperationIndex(self.base) && agrees(position.last) {
-            self.fed = position.last.index.0;
-            ReplicatorStartAction::ResumeFrom(position.last.index + 1)
-        } else if position.commit.index >= OperationIndex(self.base) {
+        let action = if position.commit.index >= OperationIndex(self.base) {
             self.fed = position.commit.index.0;
-            ReplicatorStartAction::TruncateTo(position.commit.index)
+            ReplicatorStartAction::ResumeFrom(position.commit.index + 1)
         } else {
             let state = Bytes::from_static(STATE);
             let index = self.base;
@@ -198,10 +194,9 @@ impl SimUpstreamNode {
         let Some(stream) = self.stream.filter(|_| fixture.core.accepts_feed()) else {
             return;
         };
-        let to = fixture.random.random_range(self.fed..=self.last());
+        let to = fixture.random.random_range(self.fed..=self.commit);
         let range = usize::try_from(self.fed).unwrap()..usize::try_from(to).unwrap();
-        // Not beyond the operations that were sent: the replicator may have other operations there.
-        fixture.feed(stream, &self.log[range], self.commit.min(to));
+        fixture.feed(stream, &self.log[range]);
         self.fed = to;
     }
 }

@@ -25,8 +25,8 @@ pub(super) fn erase(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>
     let attributes = operation.attributes.as_mut().unwrap();
     attributes.envelope = envelope;
     attributes.hash = attributes.expected_hash(last.attributes_hash);
-    let stream = fixture.started(ReplicatorStartAction::TruncateTo(last.index), 0);
-    fixture.feed(stream, std::slice::from_ref(&operation), operation.index.0);
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(last.index + 1), 0);
+    fixture.feed(stream, std::slice::from_ref(&operation));
     fixture.settle();
     log[usize::try_from(index - 1).unwrap()].erase();
     log.push(operation);

@@ -15,14 +15,9 @@ fn committed_operations_are_executed_in_order() {
     let ours = log(&[1; 10]);
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    for (from, to, commit, executed) in [
-        (0, 3, 0, 0),
-        (3, 6, 4, 4),
-        (6, 6, 6, 6),
-        (6, 10, 9, 9),
-        (10, 10, 10, 10),
-    ] {
-        fixture.feed(stream, &ours[from..to], commit);
+    for (from, to) in [(0, 1), (1, 4), (4, 4), (4, 10)] {
+        fixture.feed(stream, &ours[from..to]);
+        let executed = to as u64;
         while fixture.execute_step() {}
         assert_eq!(fixture.executed_indexes, (1..=executed).collect::<Vec<_>>());
         assert_eq!(fixture.progress.executed_index, OperationIndex(executed));
@@ -35,21 +30,19 @@ fn progress_that_only_confirms_operations_waits_for_the_executor_or_the_next_wri
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let told = fixture.progress;
-    fixture.feed(stream, &ours[..1], 0);
     assert!(
         !fixture.core.may_delay(fixture.progress, told),
         "the executor has nothing"
     );
-    fixture.feed(stream, &ours[1..2], 2);
+    fixture.feed(stream, &ours[..2]);
     assert!(fixture.core.may_delay(fixture.progress, told));
     assert!(fixture.execute_step());
-    fixture.feed(stream, &ours[2..], 2);
     assert!(
         !fixture.core.may_delay(fixture.progress, told),
         "more is executed"
     );
     let told = fixture.progress;
-    fixture.feed(stream, &[], 3);
+    fixture.feed(stream, &ours[2..]);
     assert!(fixture.core.may_delay(fixture.progress, told));
     assert!(fixture.wake_step());
     assert!(
@@ -75,10 +68,10 @@ fn slow_executor_delays_only_execution() {
     let mut fixture = ReplicatorFixture::with(config, 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
-    for commit in 1..=2_000 {
+    for _ in 0..2_000 {
         let operation = follows(previous, 1, vec![b'x'; 100]);
         previous = operation.position();
-        fixture.feed(stream, &[operation], commit);
+        fixture.feed(stream, &[operation]);
         while fixture.disk_step() || fixture.wake_step() {}
         assert!(fixture.core.status().executing_operations <= 8);
         assert!(
@@ -98,7 +91,7 @@ fn slow_executor_delays_only_execution() {
 }
 
 #[test]
-fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
+fn unexecuted_operations_are_limited() {
     let config = ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
             cap: Some(raftlog_replicate_log::RetentionCap::default()),
@@ -112,19 +105,17 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
     let mut fed = OperationIndex(0);
-    // The executor cannot reduce uncommitted operations.
-    let mut add = |fixture: &mut ReplicatorFixture, commit: u64| {
+    let mut add = |fixture: &mut ReplicatorFixture| {
         let operation = follows(previous, 1, super::snapshots::noise());
         previous = operation.position();
-        fixture.feed(stream, &[operation], commit);
+        fixture.feed(stream, &[operation]);
         while fixture.disk_step() || fixture.wake_step() {}
         previous.index
     };
-    while fed < OperationIndex(150) {
-        assert!(fixture.core.accepts_feed());
-        fed = add(&mut fixture, 0);
+    while fixture.core.accepts_feed() {
+        fed = add(&mut fixture);
+        assert!(fed < OperationIndex(200), "it is held up");
     }
-    fixture.feed(stream, &[], fed.0);
     assert!(!fixture.core.accepts_feed() && fixture.core.status().waits_for_executor);
     assert!(
         fixture
@@ -138,7 +129,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     // Three segments, and the rest of the segment with the first of them.
     let before = fed;
     while fixture.core.accepts_feed() {
-        fed = OperationIndex(add(&mut fixture, (fed + 1).0).0);
+        fed = add(&mut fixture);
         assert!(fed < before + 200, "it is held up");
     }
     assert!(fed > before + 100, "held up after {} operations", fed - before);
@@ -199,7 +190,7 @@ fn runs_are_limited_in_bytes_but_never_empty() {
             .map_or(OperationPosition::default(), LogOperation::position);
         operations.push(follows(previous, 1, vec![0; length]));
     }
-    fixture.feed(stream, &operations, 7);
+    fixture.feed(stream, &operations);
     let mut runs = Vec::new();
     while let Some(run) = fixture.runs.front() {
         runs.push(run.iter().map(|operation| operation.index.0).collect::<Vec<_>>());
@@ -212,7 +203,7 @@ fn runs_are_limited_in_bytes_but_never_empty() {
 fn partly_executed_run_counts_partly() {
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, &log(&[1, 1, 1]), 3);
+    fixture.feed(stream, &log(&[1, 1, 1]));
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Executed {
         through: OperationIndex(2),
     }));

@@ -58,7 +58,7 @@ fn fed(
         attach(&mut fixture, applied, None);
     }
     for operation in log {
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         fixture.settle();
     }
     (fixture, stream)
@@ -161,7 +161,7 @@ fn reconnected_state_machine_continues_after_its_own_state() {
         let ours = log(&[1; 9]);
         let (mut fixture, stream) = fed(state_machine(), &ours[..6], Some(0));
         assert_eq!(fixture.progress.executed_index, OperationIndex(6));
-        fixture.feed(stream, &ours[6..], 9);
+        fixture.feed(stream, &ours[6..]);
         detach(&mut fixture);
         fixture.executed_indexes.clear();
         attach(&mut fixture, applied, (applied > 0).then_some(cluster(1)));
@@ -185,7 +185,7 @@ fn state_machine_continues_after_its_own_state_after_crashes() {
             fixture.executed_indexes.clear();
             attach(&mut fixture, applied, (applied > 0).then_some(cluster(1)));
             let stream = fixture.opened();
-            let next = fixture.core.position().last.index + 1;
+            let next = fixture.core.position().commit.index + 1;
             fixture.handle(ReplicatorCoreEvent::Received {
                 stream,
                 message: ToReplicator::Start {
@@ -196,7 +196,7 @@ fn state_machine_continues_after_its_own_state_after_crashes() {
                     new_member_after: OperationIndex(0),
                 },
             });
-            fixture.feed(stream, &ours[usize::try_from(next.0 - 1).unwrap()..], 9);
+            fixture.feed(stream, &ours[usize::try_from(next.0 - 1).unwrap()..]);
             fixture.settle();
             assert_eq!(fixture.executed_indexes, (applied + 1..=9).collect::<Vec<_>>());
             assert_eq!(fixture.progress.durable_executed_index, OperationIndex(9));
@@ -211,7 +211,7 @@ fn state_machine_ahead_of_the_replicator_gets_nothing_twice() {
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut fixture, 7, Some(cluster(1)));
     for operation in &ours {
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         fixture.settle();
         let executed = if operation.index < OperationIndex(7) {
             0
@@ -233,7 +233,7 @@ fn state_machine_far_ahead_does_not_block_the_feed() {
     attach(&mut fixture, 190, Some(cluster(1)));
     for operation in &ours {
         assert!(fixture.core.accepts_feed(), "at {}", operation.index);
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         fixture.settle();
     }
     assert_eq!(fixture.executed_indexes, (191..=200).collect::<Vec<_>>());
@@ -245,7 +245,7 @@ fn operations_at_a_disconnected_state_machine_count_as_not_executed() {
     let mut fixture = ReplicatorFixture::with(state_machine(), 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut fixture, 0, None);
-    fixture.feed(stream, &ours, 9);
+    fixture.feed(stream, &ours);
     assert_eq!(fixture.core.status().executing_operations, 9);
     detach(&mut fixture);
     assert_eq!(fixture.core.status().executing_operations, 0);
@@ -283,7 +283,7 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
                 new_member_after: OperationIndex(0),
             },
         });
-        fixture.feed(stream, &ours, 5);
+        fixture.feed(stream, &ours);
         fixture.settle();
         attach(&mut fixture, applied, Some(state_of));
         fixture.settle();
@@ -323,7 +323,7 @@ fn executor_learns_of_a_recovered_cluster_before_its_operations() {
             new_member_after: OperationIndex(0),
         },
     });
-    fixture.feed(stream, &ours[2..], 4);
+    fixture.feed(stream, &ours[2..]);
     fixture.settle();
     assert!(
         fixture
@@ -398,7 +398,7 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
         });
     let sent = sent.unwrap();
     assert_eq!(
-        (sent.last.index, sent.executed, sent.needs_state),
+        (sent.commit.index, sent.executed, sent.needs_state),
         (OperationIndex(50), position, false)
     );
     fixture.handle(ReplicatorCoreEvent::Received {
@@ -489,18 +489,18 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     chunk(&mut fixture, stream, 0, &[1, 4, 9, 9, 9]);
     assert_eq!(restores(&mut fixture), ["begin 1: 3 at 8", "chunk of 3"]);
     fixture.settle();
-    assert_eq!(fixture.core.position().last.index, OperationIndex(0));
+    assert_eq!(fixture.core.position().commit.index, OperationIndex(0));
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Restored {
         restore: 1,
         result: Ok(()),
     }));
     fixture.settle();
     assert_eq!(
-        (fixture.core.position().last, fixture.core.position().executed),
+        (fixture.core.position().commit, fixture.core.position().executed),
         (position, position)
     );
     attach(&mut fixture, 8, Some(cluster(1)));
-    fixture.feed(stream, &[follows(position, 4, "operation-9")], 9);
+    fixture.feed(stream, &[follows(position, 4, "operation-9")]);
     fixture.settle();
     assert_eq!(fixture.executed_indexes, [9]);
     // After a power failure directly after the executor's response, the executor is ahead.
@@ -523,7 +523,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     assert_eq!(restores(&mut fixture), [] as [&str; 0], "it has all that");
     fixture.settle();
     assert_eq!(fixture.core.position().executed, position);
-    fixture.feed(stream, &[follows(position, 4, "operation-9")], 9);
+    fixture.feed(stream, &[follows(position, 4, "operation-9")]);
     fixture.settle();
     assert_eq!(fixture.executed_indexes, [9]);
 }
@@ -586,7 +586,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
             result: Ok(()),
         }));
         fixture.settle();
-        assert_eq!(fixture.core.position().last.index, OperationIndex(0), "{name}");
+        assert_eq!(fixture.core.position().commit.index, OperationIndex(0), "{name}");
         let stream = fixture.started(
             ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 4 }),
             8,
@@ -658,7 +658,7 @@ fn copy_has_the_position_at_which_it_began() {
     assert_eq!(asked(&mut fixture), 1);
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::CopyBegun));
     // Execution continues during the copy.
-    fixture.feed(stream, &ours[5..], 9);
+    fixture.feed(stream, &ours[5..]);
     fixture.settle();
     assert_eq!(fixture.progress.durable_executed_index, OperationIndex(9));
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Copied {
@@ -706,7 +706,7 @@ fn copy_is_sent_only_after_its_position_is_durable() {
         stream,
         message: ToReplicator::TakeSnapshot { id: 7 },
     });
-    fixture.feed(stream, &ours, 5);
+    fixture.feed(stream, &ours);
     while fixture.execute_step() {}
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::CopyBegun));
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Copied {
@@ -781,7 +781,7 @@ fn wanted_outputs_are_fetched_once_they_exist_and_again_after_a_reconnection() {
     let (mut fixture, stream) = fed(state_machine(), &log(&[1, 1, 1]), Some(0));
     let want = |after| ReplicatorCoreEvent::Received {
         stream,
-        message: ToReplicator::OutputsWanted { after },
+        message: ToReplicator::OutputsWanted { epoch: 1, after },
     };
     let emit = |last| ReplicatorCoreEvent::Executor(ExecutorEvent::Emitted(last));
     let response = |after| {
@@ -797,7 +797,7 @@ fn wanted_outputs_are_fetched_once_they_exist_and_again_after_a_reconnection() {
                 ReplicatorCoreEffect::Executor(ExecutorRequest::FetchOutputs { after }) => {
                     Some(format!("fetch {after}"))
                 }
-                ReplicatorCoreEffect::Outputs(_, outputs) => Some(format!("send {}", outputs.after)),
+                ReplicatorCoreEffect::Propose(_, proposal) => Some(format!("send {}", proposal.number)),
                 _ => None,
             });
         effects.collect()

@@ -45,21 +45,18 @@ fn jobs_through(cutoff: u64) -> ExpiryCutoffs {
     ExpiryCutoffs::from_iter([("jobs/", OperationIndex(cutoff))])
 }
 
-/// Appends an `$expire` without committing it.
-fn propose(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, cutoff: u64) -> ReplicatorStreamId {
+fn append_cutoff(log: &mut Vec<LogOperation>, cutoff: u64) {
     let record = ExpiryRecord {
         cutoffs: jobs_through(cutoff),
         ..ExpiryRecord::default()
     };
     append(log, EXPIRE_SUBJECT, record.encode());
-    let stream = connect(fixture, NODE_RETAINS);
-    fixture.feed(stream, &log[log.len() - 1..], 0);
-    stream
 }
 
 pub(super) fn commit_cutoff(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, cutoff: u64) {
-    let stream = propose(fixture, log, cutoff);
-    fixture.feed(stream, &[], log.len() as u64);
+    append_cutoff(log, cutoff);
+    let stream = connect(fixture, NODE_RETAINS);
+    fixture.feed(stream, &log[log.len() - 1..]);
 }
 
 fn files(fixture: &ReplicatorFixture) -> Vec<DataFileName> {
@@ -106,21 +103,19 @@ fn every_member_warns_of_unfinished_operations_when_their_cutoff_is_committed() 
     record.note_unfinished("jobs/", "mail", 2);
     append(&mut log, EXPIRE_SUBJECT, record.encode());
     let stream = connect(&mut fixture, NODE_RETAINS);
-    let mut warns_after = |operations: &[LogOperation], commit| {
-        fixture.feed(stream, operations, commit);
-        fixture.take_other_effects().iter().any(|effect| {
-            matches!(effect, ReplicatorCoreEffect::Notice(notice)
-                if notice.to_string().contains("2 unfinished operations of consumer mail, through index 3"))
-        })
-    };
-    assert!(!warns_after(&log[40..], 0));
-    assert!(warns_after(&[], 41));
+    fixture.feed(stream, &log[40..]);
+    assert!(fixture.take_other_effects().iter().any(|effect| {
+        matches!(effect, ReplicatorCoreEffect::Notice(notice)
+            if notice.to_string().contains("2 unfinished operations of consumer mail, through index 3"))
+    }));
 }
 
 #[test]
 fn a_chunk_is_written_once_when_the_cutoff_has_passed_its_last_job() {
     let (mut fixture, mut log) = jobs_and_orders();
-    propose(&mut fixture, &mut log.clone(), 40);
+    let mut uncommitted = log.clone();
+    append_cutoff(&mut uncommitted, 40);
+    fixture.restart_with_uncommitted(&uncommitted[40..]);
     assert_eq!(pass(&mut fixture), [], "it is not committed");
     assert_eq!(fixture.core.position().directory_level, FeatureLevel::CHUNKS);
     for (cutoff, written) in [
@@ -157,7 +152,7 @@ fn the_last_chunk_of_a_retired_prefix_loses_only_its_expired_jobs() {
         record.cutoffs = jobs_through(cutoff);
         append(&mut log, EXPIRE_SUBJECT, record.encode());
         let stream = connect(&mut fixture, NODE_RETAINS);
-        fixture.feed(stream, &log[log.len() - 1..], log.len() as u64);
+        fixture.feed(stream, &log[log.len() - 1..]);
         for _ in 0..5 {
             tick(&mut fixture, 1);
         }
@@ -290,7 +285,7 @@ fn cutoffs_overtake_the_operations_that_wait_for_a_full_disk() {
     while fixture.progress.last_index.0 + 3 > log.len() as u64 {
         assert!(fixture.core.accepts_feed() && log.len() < 200);
         append(&mut log, "orders/1", vec![7; 500_000]);
-        fixture.feed(stream, &log[log.len() - 1..], log.len() as u64);
+        fixture.feed(stream, &log[log.len() - 1..]);
         run_steps(&mut fixture, 100);
     }
     let commit = fixture.progress.commit_index;
@@ -384,7 +379,7 @@ fn copied_holes_are_stored_with_their_cutoffs_or_not_at_all() {
             copy(&mut fixture, stream, &log[..3]);
             run_steps(&mut fixture, steps);
             fixture.restart_after_power_failure();
-            let reached = fixture.core.status().last.index;
+            let reached = fixture.core.status().commit.index;
             assert_eq!(**fixture.core.cutoffs(), jobs_through(reached.0));
 
             let stream = connect(&mut fixture, NODE_RETAINS);

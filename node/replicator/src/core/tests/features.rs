@@ -67,7 +67,7 @@ fn a_state_machine_gets_ticks_once_no_member_can_have_an_earlier_version() {
         ),
     ] {
         let (mut fixture, stream) = with_state_machine();
-        fixture.feed(stream, &log, 4);
+        fixture.feed(stream, &log);
         assert_eq!(fixture.runs, [log[..1].to_vec()], "the level is unknown");
         send(&mut fixture, stream, ToReplicator::FeatureLevel(level));
         let given: Vec<&LogOperation> = fixture.runs.iter().flatten().collect();
@@ -86,7 +86,7 @@ fn holes_wait_for_the_executor() {
     let stream = connect(&mut fixture, NODE_RETAINS);
     let run_disk = |fixture: &mut ReplicatorFixture| while fixture.disk_step() || fixture.wake_step() {};
     for ten in log.chunks(10) {
-        fixture.feed(stream, ten, ten[9].index.0);
+        fixture.feed(stream, ten);
         run_disk(&mut fixture);
     }
     commit_cutoff(&mut fixture, &mut log, 40);
@@ -130,7 +130,7 @@ fn a_state_machine_at_a_hole_needs_a_snapshot_with_a_state() {
     });
     for (action, header, is_refused) in [
         (ReplicatorStartAction::WaitUntil(commit), None, false),
-        (ReplicatorStartAction::TruncateTo(commit), None, true),
+        (ReplicatorStartAction::ResumeFrom(commit + 1), None, true),
         (restore, Some(ExecutorKind::Log.header()), true),
         (restore, Some(ExecutorKind::StateMachine.header()), false),
     ] {
@@ -196,14 +196,14 @@ fn only_a_new_member_without_retain_all_skips_what_it_copies() {
             1,
         );
         let stream = connect(&mut fixture, NODE_RETAINS);
-        fixture.feed(stream, &log[..waiting], waiting as u64);
+        fixture.feed(stream, &log[..waiting]);
         let stream = start(
             &mut fixture,
-            ReplicatorStartAction::TruncateTo(OperationIndex(waiting as u64)),
+            ReplicatorStartAction::ResumeFrom(OperationIndex(waiting as u64) + 1),
             4,
         );
-        fixture.feed(stream, &log[waiting..3], 3);
-        fixture.feed(stream, &log[3..], 6);
+        fixture.feed(stream, &log[waiting..3]);
+        fixture.feed(stream, &log[3..]);
         fixture.settle();
         assert_eq!(fixture.executed_indexes, executed);
     }
@@ -215,7 +215,7 @@ fn a_new_member_whose_snapshot_is_inside_a_hole_begins_after_the_hole() {
     let mut fixture = ReplicatorFixture::with(config(10), 1);
     let stream = start(
         &mut fixture,
-        ReplicatorStartAction::TruncateTo(OperationIndex(0)),
+        ReplicatorStartAction::ResumeFrom(OperationIndex(1)),
         1 << 39,
     );
     copy(&mut fixture, stream, &log);

@@ -33,7 +33,7 @@ fn nothing_is_dropped_even_on_a_full_disk() {
     let message = ToReplicator::SnapshotKept { index };
     fixture.handle(ReplicatorCoreEvent::Received { stream, message });
     fixture.disk.limit_to(fixture.disk.used_bytes());
-    fixture.feed(stream, &ours[100..], 150);
+    fixture.feed(stream, &ours[100..]);
     fixture.wake_step();
     while fixture.disk_step() {}
     assert!(fixture.progress.disk_full);
@@ -49,7 +49,7 @@ fn log_does_not_wait_for_the_executor() {
     let ours = long_log(150);
     let mut fixture = ReplicatorFixture::with(config(), 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, &ours, 150);
+    fixture.feed(stream, &ours);
     while fixture.disk_step() {}
     assert!(fixture.core.accepts_feed() && fixture.executed_indexes.is_empty());
 }
@@ -59,10 +59,10 @@ fn start_skips_the_history_and_checks_it_later() {
     let ours = long_log(150);
     let (mut fixture, _) = filled(config(), &ours[..100]);
     for last in [100, 101, 150] {
-        let next = fixture.core.status().last.index + 1;
+        let next = fixture.core.status().commit.index + 1;
         let stream = fixture.started(ReplicatorStartAction::ResumeFrom(next), 0);
         for operation in &ours[usize::try_from(next.0).unwrap() - 1..last] {
-            fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+            fixture.feed(stream, std::slice::from_ref(operation));
             fixture.settle();
         }
         fixture.restart_after_power_failure();

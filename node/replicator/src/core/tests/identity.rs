@@ -16,7 +16,7 @@ fn stored(fixture: &mut ReplicatorFixture) -> DataDirectoryIdentity {
 fn with_its_first_batch() -> ReplicatorFixture {
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, &log(&[1, 1, 1]), 3);
+    fixture.feed(stream, &log(&[1, 1, 1]));
     while fixture
         .disk_queue
         .front()

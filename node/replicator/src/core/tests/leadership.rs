@@ -49,7 +49,7 @@ fn leading(
 fn fed(log: &[LogOperation]) -> (ReplicatorFixture, ReplicatorStreamId) {
     let mut fixture = ReplicatorFixture::with(on_leader(), 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, log, log.len() as u64);
+    fixture.feed(stream, log);
     fixture.settle();
     (fixture, stream)
 }
@@ -80,7 +80,7 @@ fn leadership_is_received_however_many_operations_wait() {
         let operation = follows(previous, 1, vec![b'x'; 60_000]);
         previous = operation.position();
         assert!(fixture.core.accepts_feed(), "at {commit}");
-        fixture.feed(stream, &[operation], commit);
+        fixture.feed(stream, &[operation]);
         fixture.settle();
     }
     assert_eq!(fixture.progress.executed_index, OperationIndex(0));
@@ -117,10 +117,10 @@ fn replicator_with_a_slow_disk_begins_no_execution_for_others() {
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     leading(&mut fixture, stream, Some(2), 0);
     let mut previous = OperationPosition::default();
-    for commit in 1..=10 {
+    for _ in 0..10 {
         let operation = follows(previous, 2, vec![b'x'; 60_000]);
         previous = operation.position();
-        fixture.feed(stream, &[operation], commit);
+        fixture.feed(stream, &[operation]);
     }
     assert!(!fixture.core.accepts_feed());
     while fixture.execute_step() {}
@@ -168,7 +168,7 @@ fn execution_continues_after_the_mark_in_a_new_term() {
         leading(&mut fixture, stream, Some(3), 4);
         assert_eq!(executed(&mut fixture), [1, 2, 3, 4, 5, 6], "{name}");
         leading(&mut fixture, stream, None, 4);
-        fixture.feed(stream, &ours[6..], 9);
+        fixture.feed(stream, &ours[6..]);
         assert!(executed(&mut fixture).is_empty(), "{name}");
         if let Some(mark) = between {
             leading(&mut fixture, stream, None, mark);
@@ -332,7 +332,7 @@ fn snapshots_and_compaction_stay_at_or_below_the_mark() {
     // The next leader's replicator needs all later operations.
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
     fixture.restart_after_power_failure();
-    let last = fixture.core.position().last.index;
+    let last = fixture.core.position().commit.index;
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(last + 1), last.0);
     leading(&mut fixture, stream, Some(4), 70);
     fixture.executed_indexes.clear();
@@ -361,13 +361,13 @@ fn operations_in_snapshots_of_the_node_count_as_executed() {
 #[test]
 fn switching_execute_on_repeats_no_operation() {
     let ours = log(&[1; 9]);
-    let (mut fixture, _) = ReplicatorFixture::holding(&ours[..5], 5);
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours[..5]);
     assert_eq!(fixture.executed_indexes, [1, 2, 3, 4, 5]);
     fixture.config.execution.execute_on = ExecutorPlacement::Leader;
     fixture.restart_after_kill();
     fixture.executed_indexes.clear();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(6)), 5);
-    fixture.feed(stream, &ours[5..], 9);
+    fixture.feed(stream, &ours[5..]);
     leading(&mut fixture, stream, Some(2), 0);
     assert_eq!(executed(&mut fixture), [6, 7, 8, 9]);
     fixture.config.execution.execute_on = ExecutorPlacement::EveryNode;
@@ -385,7 +385,7 @@ fn invalid_leadership_messages_end_the_stream() {
     let stream = fixture.opened();
     leading(&mut fixture, stream, Some(1), 0);
     assert!(closed(&mut fixture).unwrap().contains("before the start message"));
-    let (mut fixture, stream) = ReplicatorFixture::holding(&ours, 3);
+    let (mut fixture, stream) = ReplicatorFixture::holding(&ours);
     leading(&mut fixture, stream, Some(1), 0);
     assert!(closed(&mut fixture).unwrap().contains("--execute-on every-node"));
     // Messages on a closed stream are ignored.
@@ -404,19 +404,20 @@ fn restored_operations_are_not_executed_even_after_a_crash() {
     let ours = log(&[1; 6]);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     leading(&mut fixture, stream, None, 4);
-    fixture.feed(stream, &ours, 2);
+    fixture.feed(stream, &ours[..2]);
     assert!(executed(&mut fixture).is_empty());
     fixture.restart_after_power_failure();
     assert!(executed(&mut fixture).is_empty());
     let stream = fixture.opened();
     leading(&mut fixture, stream, None, 4);
     let message = ToReplicator::Start {
-        action: ReplicatorStartAction::ResumeFrom(OperationIndex(7)),
+        action: ReplicatorStartAction::ResumeFrom(OperationIndex(3)),
         commit: OperationIndex(6),
         attributes_from: OperationIndex(0),
         snapshot_follows: false,
         new_member_after: OperationIndex(0),
     };
     fixture.handle(ReplicatorCoreEvent::Received { stream, message });
+    fixture.feed(stream, &ours[2..]);
     assert_eq!(executed(&mut fixture), [5, 6]);
 }

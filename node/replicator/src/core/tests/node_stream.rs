@@ -7,15 +7,15 @@ use raftlog_model::ids::OperationIndex;
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
     LogOperation, NodeStreamRejection, OperationPosition, RecoverySourceCluster, ReplicatorCoreEffect,
-    ReplicatorCoreEvent, ReplicatorCoreStatus, ReplicatorNotice, ReplicatorPosition,
-    ReplicatorProgressMessage, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
+    ReplicatorCoreEvent, ReplicatorNotice, ReplicatorPosition, ReplicatorProgressMessage,
+    ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 /// The replicator's reaction.
 #[derive(Debug, PartialEq, Eq)]
 enum NodeMessageOutcome {
-    /// The last index of the log, and the commit index.
-    Holds(u64, u64),
+    /// The last index of the log.
+    Holds(u64),
     Rejected,
     Fatal,
 }
@@ -33,142 +33,86 @@ fn message_outcome(fixture: &mut ReplicatorFixture) -> NodeMessageOutcome {
     }) {
         return NodeMessageOutcome::Rejected;
     }
-    let ReplicatorCoreStatus { last, commit, .. } = fixture.core.status();
-    NodeMessageOutcome::Holds(last.index.0, commit.index.0)
+    NodeMessageOutcome::Holds(fixture.core.status().commit.index.0)
 }
 
 #[test]
 fn start_actions() {
-    use ReplicatorStartAction::{ResumeFrom, TruncateTo, WaitUntil};
-    // The log has 5 operations, of which 3 are committed.
-    for (action, commit, expected) in [
-        (ResumeFrom(OperationIndex(6)), 3, NodeMessageOutcome::Holds(5, 3)),
-        (ResumeFrom(OperationIndex(6)), 5, NodeMessageOutcome::Holds(5, 5)),
-        (ResumeFrom(OperationIndex(6)), 99, NodeMessageOutcome::Holds(5, 5)),
-        (ResumeFrom(OperationIndex(6)), 1, NodeMessageOutcome::Holds(5, 3)),
-        // Both logs are only known to agree up to 3: the operations that the node has committed beyond may
-        // differ from those here.
-        (ResumeFrom(OperationIndex(4)), 5, NodeMessageOutcome::Holds(5, 3)),
-        (ResumeFrom(OperationIndex(7)), 5, NodeMessageOutcome::Rejected),
-        (ResumeFrom(OperationIndex(3)), 5, NodeMessageOutcome::Rejected),
-        (ResumeFrom(OperationIndex(0)), 5, NodeMessageOutcome::Rejected),
-        (ResumeFrom(OperationIndex::MAX), 5, NodeMessageOutcome::Rejected),
-        (TruncateTo(OperationIndex(4)), 3, NodeMessageOutcome::Holds(4, 3)),
-        (TruncateTo(OperationIndex(3)), 5, NodeMessageOutcome::Holds(3, 3)),
-        (TruncateTo(OperationIndex(5)), 5, NodeMessageOutcome::Holds(5, 5)),
-        (TruncateTo(OperationIndex(6)), 5, NodeMessageOutcome::Rejected),
-        (TruncateTo(OperationIndex(2)), 2, NodeMessageOutcome::Fatal),
-        (TruncateTo(OperationIndex(0)), 0, NodeMessageOutcome::Fatal),
-        (WaitUntil(OperationIndex(3)), 1, NodeMessageOutcome::Holds(5, 3)),
+    use ReplicatorStartAction::{ResumeFrom, WaitUntil};
+    for (action, expected) in [
+        (ResumeFrom(OperationIndex(4)), NodeMessageOutcome::Holds(3)),
+        (ResumeFrom(OperationIndex(5)), NodeMessageOutcome::Rejected),
+        (ResumeFrom(OperationIndex(3)), NodeMessageOutcome::Rejected),
+        (ResumeFrom(OperationIndex(0)), NodeMessageOutcome::Rejected),
+        (ResumeFrom(OperationIndex::MAX), NodeMessageOutcome::Rejected),
+        (WaitUntil(OperationIndex(3)), NodeMessageOutcome::Holds(3)),
     ] {
-        let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1, 1, 1, 1, 1]), 3);
-        fixture.started(action, commit);
-        assert_eq!(
-            message_outcome(&mut fixture),
-            expected,
-            "{action:?}, commit {commit}"
-        );
+        for commit in [1, 99] {
+            let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1, 1, 1]));
+            fixture.started(action, commit);
+            assert_eq!(
+                message_outcome(&mut fixture),
+                expected,
+                "{action:?}, commit {commit}"
+            );
+        }
     }
 }
 
 #[test]
-fn fed_operations() {
-    let ours = log(&[1, 1, 1, 1, 1]);
-    let theirs = log(&[1, 1, 1, 2, 2, 2]);
+fn fed_operations_enter_the_log_together_or_not_at_all() {
+    use NodeMessageOutcome::{Fatal, Holds, Rejected};
+    let ours = log(&[1, 1, 1]);
+    let next = |data: Vec<u8>| follows(ours[2].position(), 1, data);
+    let after = next(vec![1]);
     let bad_hash = LogOperation {
         running_hash: 1,
-        ..follows(ours[4].position(), 1, "x")
+        ..after.clone()
     };
-    let empty = follows(ours[4].position(), 1, "");
-    let long = follows(ours[4].position(), 1, vec![0; (1 << 20) + 1]);
-    let other_commit = follows(ours[1].position(), 7, "x");
-    let after = follows(ours[4].position(), 1, "x");
-    // The log has 5 operations, of which 3 are committed.
-    for (name, operations, commit, expected) in [
-        ("nothing", &[][..], 3, NodeMessageOutcome::Holds(5, 3)),
-        ("a commit index alone", &[], 4, NodeMessageOutcome::Holds(5, 4)),
-        (
-            "a commit index from the past",
-            &[],
-            1,
-            NodeMessageOutcome::Holds(5, 3),
-        ),
-        ("a commit index beyond", &[], 9, NodeMessageOutcome::Holds(5, 5)),
-        (
-            "the next operation",
-            std::slice::from_ref(&after),
-            6,
-            NodeMessageOutcome::Holds(6, 6),
-        ),
-        (
-            "the same once more",
-            &ours[3..],
-            5,
-            NodeMessageOutcome::Holds(5, 5),
-        ),
-        ("another tail", &theirs[3..], 3, NodeMessageOutcome::Holds(6, 3)),
-        (
-            "a shorter other tail",
-            &theirs[3..4],
-            9,
-            NodeMessageOutcome::Holds(4, 4),
-        ),
-        (
-            "a gap",
-            &[follows(after.position(), 1, "y")],
-            3,
-            NodeMessageOutcome::Rejected,
-        ),
-        (
-            "a step back within",
-            &[after.clone(), after.clone()],
-            3,
-            NodeMessageOutcome::Rejected,
-        ),
-        ("an empty operation", &[empty], 3, NodeMessageOutcome::Rejected),
+    for (name, operations, expected) in [
+        ("nothing", vec![], Holds(3)),
+        ("the next operation", vec![after.clone()], Holds(4)),
+        ("a gap", vec![follows(after.position(), 1, "y")], Rejected),
+        ("a step back within", vec![after.clone(), after], Rejected),
+        ("an empty operation", vec![next(Vec::new())], Rejected),
         (
             "an operation that is too long",
-            &[long],
-            3,
-            NodeMessageOutcome::Rejected,
+            vec![next(vec![0; (1 << 20) + 1])],
+            Rejected,
         ),
-        ("a wrong hash", &[bad_hash], 3, NodeMessageOutcome::Fatal),
+        ("a wrong hash", vec![bad_hash], Fatal),
         (
-            "a tail of another log",
-            &theirs[4..5],
-            3,
-            NodeMessageOutcome::Fatal,
+            "an operation of another log",
+            log(&[1, 1, 2, 2]).split_off(3),
+            Fatal,
         ),
         (
-            "a committed operation",
-            &[other_commit],
-            3,
-            NodeMessageOutcome::Fatal,
+            "another last operation",
+            vec![follows(ours[1].position(), 7, "x")],
+            Fatal,
         ),
-        (
-            "a committed operation once more",
-            &ours[2..3],
-            3,
-            NodeMessageOutcome::Fatal,
-        ),
+        ("the last operation once more", ours[2..].to_vec(), Fatal),
     ] {
-        let (mut fixture, stream) = ReplicatorFixture::holding(&ours, 3);
-        fixture.feed(stream, operations, commit);
+        let (mut fixture, stream) = ReplicatorFixture::holding(&ours);
+        fixture.feed(stream, &operations);
         assert_eq!(message_outcome(&mut fixture), expected, "{name}");
+        assert!(
+            expected == Holds(4) || fixture.core.position().commit == ours[2].position(),
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn fatal_errors_name_the_index() {
     let ours = log(&[1, 1, 1]);
-    let (mut fixture, stream) = ReplicatorFixture::holding(&ours, 3);
+    let (mut fixture, stream) = ReplicatorFixture::holding(&ours);
     fixture.feed(
         stream,
         &[LogOperation {
             running_hash: 0,
             ..follows(ours[2].position(), 1, "x")
         }],
-        3,
     );
     let effects = fixture.take_other_effects();
     let why = fatal(&effects).unwrap();
@@ -176,12 +120,12 @@ fn fatal_errors_name_the_index() {
         why.contains("operation 4 of node 1") && !why.contains('\n'),
         "{why}"
     );
-    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 3);
-    fixture.started(ReplicatorStartAction::TruncateTo(OperationIndex(1)), 1);
+    let (mut fixture, stream) = ReplicatorFixture::holding(&ours);
+    fixture.feed(stream, &ours[1..]);
     let effects = fixture.take_other_effects();
     let why = fatal(&effects).unwrap();
     assert!(
-        why.contains("index 2 dropped") && why.contains("commit index 3"),
+        why.contains("index 2, which is committed") && why.contains("commit index 3"),
         "{why}"
     );
     // The replicator handles no further events.
@@ -192,7 +136,7 @@ fn fatal_errors_name_the_index() {
 #[test]
 fn position_is_the_first_message() {
     let ours = log(&[1, 1, 2]);
-    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 2);
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours);
     let stream = fixture.opened();
     let empty = ReplicatorPosition {
         directory_level: FeatureLevel::ATTRIBUTES,
@@ -202,9 +146,8 @@ fn position_is_the_first_message() {
         cluster_id: Some(cluster(1)),
         member_id: Some(member(11)),
         first_index: OperationIndex(1),
-        last: ours[2].position(),
-        commit: ours[1].position(),
-        executed: ours[1].position(),
+        commit: ours[2].position(),
+        executed: ours[2].position(),
         ..empty
     };
     let effects = fixture.take_other_effects();
@@ -219,7 +162,7 @@ fn position_is_the_first_message() {
 #[test]
 fn other_clusters_and_nodes_are_refused() {
     let ours = log(&[1, 1]);
-    let (mut fixture, old) = ReplicatorFixture::holding(&ours, 2);
+    let (mut fixture, old) = ReplicatorFixture::holding(&ours);
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
     assert!(
         fixture.core.readiness().ready,
@@ -279,7 +222,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
         ),
         ("another parent", 2, parent(2, cluster(3)), false),
     ] {
-        let (mut fixture, old) = ReplicatorFixture::holding(&ours, committed);
+        let (mut fixture, old) = ReplicatorFixture::holding(&ours[..usize::try_from(committed).unwrap()]);
         fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
         fixture.take_other_effects();
         let stream = fixture.opened_with(cluster(2), member(12), NODE, Some(parent));
@@ -296,7 +239,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
                 cluster(1),
             ),
             (
-                ReplicatorStartAction::TruncateTo(OperationIndex(committed)),
+                ReplicatorStartAction::ResumeFrom(OperationIndex(committed) + 1),
                 cluster(2),
             ),
         ] {
@@ -340,7 +283,7 @@ fn only_the_own_node_of_a_recovered_cluster_causes_a_quarantine() {
         ("another node", 3, NODE + 1, Some(parent), false),
         ("no recovery", 3, NODE, None, false),
     ] {
-        let (mut fixture, old) = ReplicatorFixture::holding(&ours, committed);
+        let (mut fixture, old) = ReplicatorFixture::holding(&ours[..usize::try_from(committed).unwrap()]);
         fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
         fixture.take_other_effects();
         fixture.opened_with(cluster(2), member(12), node, parent);
@@ -352,7 +295,7 @@ fn only_the_own_node_of_a_recovered_cluster_causes_a_quarantine() {
             "nothing comes after it: {effects:?}"
         );
     }
-    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 3);
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours);
     fixture.take_other_effects();
     fixture.opened_with(cluster(2), member(12), NODE, Some(parent));
     let effects = fixture.take_other_effects();
@@ -370,7 +313,7 @@ fn only_the_own_node_of_a_recovered_cluster_causes_a_quarantine() {
 
 #[test]
 fn new_member_id_is_recorded() {
-    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1, 1]), 2);
+    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1, 1]));
     let stream = fixture.opened_by(cluster(1), member(12), NODE);
     fixture.handle(ReplicatorCoreEvent::Received {
         stream,
@@ -400,13 +343,13 @@ fn new_member_id_is_recorded() {
 #[test]
 fn messages_on_a_replaced_stream_are_ignored() {
     let ours = log(&[1, 1, 1]);
-    let (mut fixture, old) = ReplicatorFixture::holding(&ours[..2], 2);
+    let (mut fixture, old) = ReplicatorFixture::holding(&ours[..2]);
     let new = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
-    fixture.feed(old, &ours[2..], 3);
+    fixture.feed(old, &ours[2..]);
     fixture.handle(ReplicatorCoreEvent::Received {
         stream: old,
         message: ToReplicator::Start {
-            action: ReplicatorStartAction::TruncateTo(OperationIndex(0)),
+            action: ReplicatorStartAction::ResumeFrom(OperationIndex(1)),
             commit: OperationIndex(0),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -415,14 +358,14 @@ fn messages_on_a_replaced_stream_are_ignored() {
     });
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
     assert_eq!(fixture.core.progress().last_index, OperationIndex(2));
-    fixture.feed(new, &ours[2..], 3);
+    fixture.feed(new, &ours[2..]);
     assert_eq!(fixture.core.progress().commit_index, OperationIndex(3));
 }
 
 #[test]
 fn node_that_catches_up_starts_the_stream_again() {
     let ours = log(&[1, 1, 1, 1]);
-    let (mut fixture, _) = ReplicatorFixture::holding(&ours[..3], 3);
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours[..3]);
     let stream = fixture.started(ReplicatorStartAction::WaitUntil(OperationIndex(3)), 1);
     assert_eq!(fixture.core.progress().commit_index, OperationIndex(3));
     fixture.handle(ReplicatorCoreEvent::Received {
@@ -435,7 +378,7 @@ fn node_that_catches_up_starts_the_stream_again() {
             new_member_after: OperationIndex(0),
         },
     });
-    fixture.feed(stream, &ours[3..], 4);
+    fixture.feed(stream, &ours[3..]);
     assert_eq!(fixture.core.progress().commit_index, OperationIndex(4));
 }
 
@@ -444,9 +387,9 @@ fn operations_before_the_start_are_refused() {
     let ours = log(&[1]);
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.opened();
-    fixture.feed(stream, &ours, 1);
+    fixture.feed(stream, &ours);
     assert_eq!(message_outcome(&mut fixture), NodeMessageOutcome::Rejected);
-    assert_eq!(fixture.core.position().last, OperationPosition::default());
+    assert_eq!(fixture.core.position().commit, OperationPosition::default());
 }
 
 #[test]
@@ -467,7 +410,7 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
         },
     });
     reasons.push(fixture.core.readiness());
-    fixture.feed(stream, &ours[..1], 1);
+    fixture.feed(stream, &ours[..1]);
     reasons.push(fixture.core.readiness());
     assert!(reasons.iter().all(|readiness| !readiness.ready), "{reasons:?}");
     let texts: Vec<&str> = reasons
@@ -483,7 +426,7 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
             "catching up: holds 1 of 2 committed operations",
         ]
     );
-    fixture.feed(stream, &ours[1..2], 2);
+    fixture.feed(stream, &ours[1..2]);
     assert!(fixture.core.readiness().ready, "execution does not count");
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
     assert!(fixture.core.readiness().ready);
@@ -496,10 +439,7 @@ fn log_lines_are_in_order() {
     fixture.take_other_effects();
     fixture.core.handle(ReplicatorCoreEvent::Received {
         stream,
-        message: ToReplicator::Feed {
-            operations: log(&[1, 1]),
-            commit: OperationIndex(1),
-        },
+        message: ToReplicator::Feed(log(&[1, 1])),
     });
     let story: Vec<String> = fixture
         .core
@@ -509,8 +449,8 @@ fn log_lines_are_in_order() {
             ReplicatorCoreEffect::Trace(ReplicatorProgressMessage::Replicated { from }) => {
                 Some(format!("replicated {from}"))
             }
-            ReplicatorCoreEffect::Trace(ReplicatorProgressMessage::Committed { commit, total }) => {
-                Some(format!("commit {commit} of {total}"))
+            ReplicatorCoreEffect::Trace(ReplicatorProgressMessage::Committed(commit)) => {
+                Some(format!("commit {commit}"))
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => {
                 Some(format!("execute {}", run.operations[0].index))
@@ -518,5 +458,5 @@ fn log_lines_are_in_order() {
             _ => None,
         })
         .collect();
-    assert_eq!(story, ["replicated 1", "commit 1 of 2", "execute 1"]);
+    assert_eq!(story, ["replicated 1", "commit 2", "execute 1"]);
 }

@@ -14,6 +14,7 @@ use raftlog_executors::{
 use raftlog_history::ReplicatorLogConfig;
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_model::parked::{ParkedOperationSet, ParkedOperationState};
+use raftlog_replicate_log::proposal::{LogEnd, ProposalAnswer, ProposalOutcome};
 use raftlog_replicate_log::{CommittedParkedOperations, NotExecutedReason};
 use raftlog_storage::DataFileName;
 
@@ -45,7 +46,7 @@ fn config(execute_on: ExecutorPlacement) -> ReplicatorCoreConfig {
 fn fed(config: ReplicatorCoreConfig, operations: &[LogOperation]) -> (ReplicatorFixture, ReplicatorStreamId) {
     let mut fixture = ReplicatorFixture::with(config, 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, operations, operations.len() as u64);
+    fixture.feed(stream, operations);
     (fixture, stream)
 }
 
@@ -310,7 +311,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
         let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
         // The node has not reached the entry that parks them.
         mark(&mut fixture, stream, (None, 1), Some(&[]));
-        fixture.feed(stream, &operations[4..], 5);
+        fixture.feed(stream, &operations[4..]);
         fixture.settle();
         mark(&mut fixture, stream, (Some(2), 4), Some(&[2, 5]));
         fixture.settle();
@@ -364,14 +365,12 @@ fn without_a_committed_set_a_leader_parks_nothing_and_knows_no_earlier_outcome()
 #[test]
 fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     let old = log(&[1, 2]);
-    let (mut fixture, stream) = fed(config(ExecutorPlacement::Leader), &old[..1]);
-    fixture.feed(stream, &[follows_at(old[0].position(), 10, "timed")], 1);
-    fixture.settle();
-    fixture.restart_after_kill();
+    let (mut fixture, _) = fed(config(ExecutorPlacement::Leader), &old[..1]);
+    fixture.restart_with_uncommitted(&[follows_at(old[0].position(), 10, "timed")]);
 
     // The next leader has not raised the level. Its marks would pass a parked operation, and no other member would know of it.
-    let stream = fixture.started(ReplicatorStartAction::TruncateTo(OperationIndex(1)), 1);
-    fixture.feed(stream, &old[1..], 2);
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(2)), 1);
+    fixture.feed(stream, &old[1..]);
     mark(&mut fixture, stream, (Some(2), 1), None);
     fixture.settle();
     let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver { takeover, .. }) if !takeover.may_park);
@@ -528,15 +527,16 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
     );
     assert!(fixture.core.parking().is_undecided(skipped));
 
-    let Some(ReplicatorCoreEffect::Parking(_, report)) = fixture.take_other_effects().pop() else {
+    let Some(ReplicatorCoreEffect::Propose(_, proposal)) = fixture.take_other_effects().pop() else {
         panic!("the node gets the set");
     };
-    let committed = CommittedParkedOperations {
-        set: Some(report.set),
-        epoch: report.epoch,
-        confirmed: report.version,
+    let answer = ProposalAnswer {
+        id: proposal.id(),
+        outcome: ProposalOutcome::Committed,
+        log_end: LogEnd::default(),
     };
-    announce(&mut fixture, stream, (Some(1), 1), committed);
+    let message = ToReplicator::Answer(Box::new(answer));
+    fixture.handle(ReplicatorCoreEvent::Received { stream, message });
     assert_eq!(
         shown(&fixture),
         (

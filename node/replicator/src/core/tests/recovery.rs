@@ -78,7 +78,7 @@ fn only_a_sealed_history_is_kept_and_never_after_an_erasure() {
         asked(sealed(&log, 1), id_after_erasure(cluster(1), cluster(2))),
         None
     );
-    assert_eq!(asked(ReplicatorFixture::holding(&log, 15).0, cluster(2)), None);
+    assert_eq!(asked(ReplicatorFixture::holding(&log).0, cluster(2)), None);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn recovered_cluster_continues_the_shared_history_wherever_that_ends() {
 
         let stream = fixture.opened_by(cluster(2), member(12), NODE);
         let message = ToReplicator::Start {
-            action: ReplicatorStartAction::TruncateTo(last.index),
+            action: ReplicatorStartAction::ResumeFrom(last.index + 1),
             commit: last.index,
             attributes_from: OperationIndex(1),
             snapshot_follows: false,
@@ -106,7 +106,7 @@ fn recovered_cluster_continues_the_shared_history_wherever_that_ends() {
         };
         fixture.handle(ReplicatorCoreEvent::Received { stream, message });
         log.push(follows_at(last, 99, "after the recovery"));
-        fixture.feed(stream, &log[shared..], last.index.0 + 1);
+        fixture.feed(stream, &log[shared..]);
         fixture.settle();
         fixture.restart_after_power_failure();
         assert_readable(&mut fixture, &log);

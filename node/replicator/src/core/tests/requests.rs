@@ -31,7 +31,7 @@ fn fetched(fixture: &mut ReplicatorFixture, from: u64, to: u64, bytes_max: usize
 }
 
 #[test]
-fn fetches_return_only_committed_operations_from_memory_and_disk() {
+fn fetches_return_operations_from_memory_and_disk() {
     for cache_bytes in [0, 1 << 20] {
         let mut fixture = ReplicatorFixture::with(
             ReplicatorCoreConfig {
@@ -45,7 +45,7 @@ fn fetches_return_only_committed_operations_from_memory_and_disk() {
             1,
         );
         let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-        fixture.feed(stream, &log(&[1; 6]), 4);
+        fixture.feed(stream, &log(&[1; 4]));
         fixture.settle();
         for (from, to, bytes_max, expected) in [
             (1, 4, 1 << 20, vec![1, 2, 3, 4]),
@@ -79,7 +79,7 @@ fn number_of_reads_from_disk_is_limited() {
     };
     let mut fixture = ReplicatorFixture::with(config, 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, &log(&[1]), 1);
+    fixture.feed(stream, &log(&[1]));
     fixture.settle();
     fixture.take_other_effects();
     for id in 1..=3 {
@@ -125,7 +125,7 @@ fn request_read_index(fixture: &mut ReplicatorFixture, id: u64) -> Option<Replic
 #[test]
 fn reads_wait_until_their_index_is_committed() {
     let ours = log(&[1; 5]);
-    let (mut fixture, stream) = ReplicatorFixture::holding(&ours[..2], 2);
+    let (mut fixture, stream) = ReplicatorFixture::holding(&ours[..2]);
     for id in 1..=4 {
         assert_eq!(request_read_index(&mut fixture, id), Some(stream));
     }
@@ -150,9 +150,9 @@ fn reads_wait_until_their_index_is_committed() {
         responses(&mut fixture),
         [(1, Ok(2)), (3, Err(ReadIndexError::NoLeader))]
     );
-    fixture.feed(stream, &ours[2..], 4);
+    fixture.feed(stream, &ours[2..4]);
     assert_eq!(responses(&mut fixture), []);
-    fixture.feed(stream, &[], 5);
+    fixture.feed(stream, &ours[4..5]);
     assert_eq!(responses(&mut fixture), [(2, Ok(5))]);
     // Requests on a closed stream get no response from the node.
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
@@ -163,7 +163,7 @@ fn reads_wait_until_their_index_is_committed() {
 
 #[test]
 fn read_index_from_another_stream_is_ignored() {
-    let (mut fixture, old) = ReplicatorFixture::holding(&log(&[1]), 1);
+    let (mut fixture, old) = ReplicatorFixture::holding(&log(&[1]));
     let new = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(2)), 1);
     request_read_index(&mut fixture, 1);
     fixture.take_other_effects();
@@ -234,7 +234,7 @@ fn queries_see_executed_operations() {
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     assert_eq!(queried(&mut fixture, stream, 1), Some((stream, 1, 0)));
-    fixture.feed(stream, &log(&[1; 5]), 4);
+    fixture.feed(stream, &log(&[1; 4]));
     assert_eq!(queried(&mut fixture, stream, 2), Some((stream, 2, 0)));
     fixture.settle();
     assert_eq!(queried(&mut fixture, stream, 3), Some((stream, 3, 4)));
@@ -242,7 +242,7 @@ fn queries_see_executed_operations() {
 
 #[test]
 fn query_before_the_start_of_the_stream_is_refused() {
-    let (mut fixture, old) = ReplicatorFixture::holding(&log(&[1; 5]), 5);
+    let (mut fixture, old) = ReplicatorFixture::holding(&log(&[1; 5]));
     let stream = fixture.opened();
     assert_eq!(queried(&mut fixture, old, 1), None);
     fixture.handle(ReplicatorCoreEvent::Received {

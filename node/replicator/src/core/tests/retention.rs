@@ -142,7 +142,7 @@ fn volume_size_limits_the_log() {
         for _ in 0..600 {
             let operation = follows(previous, 1, noise());
             previous = operation.position();
-            fixture.feed(stream, &[operation], previous.index.0);
+            fixture.feed(stream, &[operation]);
             fixture.settle();
             let index = previous.index;
             fixture.handle(ReplicatorCoreEvent::Received {
@@ -231,7 +231,7 @@ fn old_operations_are_dropped_without_new_operations() {
         });
         tick(&mut fixture, 10_000);
         for operation in &ours[80..] {
-            fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+            fixture.feed(stream, std::slice::from_ref(operation));
             fixture.settle();
         }
         tick(&mut fixture, 20_000);

@@ -4,13 +4,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use raftlog_executors::{ExecutorEvent, ExecutorRequest};
-use raftlog_history::ReplicatorLogConfig;
+use raftlog_history::{OperationRecord, ReplicatorLogConfig};
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
 use raftlog_model::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_model::submission::running_hash;
 use raftlog_replicate_log::RetentionCap;
+use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{DiskBackend as _, DiskIoOp, DiskOpId};
+use raftlog_storage::{DiskBackend as _, DiskIoOp, DiskOpId, Wal, WalAppend, WalOptions};
 use raftlog_time::UnixMicros;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
@@ -169,21 +170,20 @@ impl ReplicatorFixture {
         fixture
     }
 
-    /// A replicator with these operations, of which `commit` are committed and executed, all on disk, and the
-    /// stream of its node.
-    pub(super) fn holding(operations: &[LogOperation], commit: u64) -> (Self, ReplicatorStreamId) {
-        Self::new().hold(operations, commit)
+    /// A replicator that has executed these operations and has them on disk, and the stream of its node.
+    pub(super) fn holding(operations: &[LogOperation]) -> (Self, ReplicatorStreamId) {
+        Self::new().hold(operations)
     }
 
     /// Like [`ReplicatorFixture::holding`], with a cap. Only then may a snapshot replace its operations.
-    pub(super) fn holding_with_cap(operations: &[LogOperation], commit: u64) -> (Self, ReplicatorStreamId) {
-        Self::with_cap().hold(operations, commit)
+    pub(super) fn holding_with_cap(operations: &[LogOperation]) -> (Self, ReplicatorStreamId) {
+        Self::with_cap().hold(operations)
     }
 
-    fn hold(self, operations: &[LogOperation], commit: u64) -> (Self, ReplicatorStreamId) {
+    fn hold(self, operations: &[LogOperation]) -> (Self, ReplicatorStreamId) {
         let mut fixture = self;
         let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-        fixture.feed(stream, operations, commit);
+        fixture.feed(stream, operations);
         fixture.settle();
         fixture.other_effects.clear();
         (fixture, stream)
@@ -377,14 +377,33 @@ impl ReplicatorFixture {
         stream
     }
 
-    pub(super) fn feed(&mut self, stream: ReplicatorStreamId, operations: &[LogOperation], commit: u64) {
+    pub(super) fn feed(&mut self, stream: ReplicatorStreamId, operations: &[LogOperation]) {
         self.handle(ReplicatorCoreEvent::Received {
             stream,
-            message: ToReplicator::Feed {
-                operations: operations.to_vec(),
-                commit: OperationIndex(commit),
-            },
+            message: ToReplicator::Feed(operations.to_vec()),
         });
+    }
+
+    /// Restarts with operations after the commit index in the log, which an earlier release was fed although they were not committed.
+    pub(super) fn restart_with_uncommitted(&mut self, operations: &[LogOperation]) {
+        self.settle();
+        let owner = DataDirectoryIdentity::load(&mut self.disk)
+            .unwrap()
+            .unwrap()
+            .member;
+        let options = WalOptions {
+            segment_bytes: self.config.log.segment_bytes,
+            ..WalOptions::new(owner.get())
+        };
+        let (mut wal, _) = Wal::open(&mut self.disk, options, &mut |_| Ok(())).unwrap();
+        wal.append(WalAppend {
+            records: operations.iter().cloned().map(OperationRecord).collect(),
+            ..WalAppend::default()
+        });
+        while let Some((id, op)) = wal.next_op() {
+            wal.complete(id, self.disk.execute(&op)).unwrap();
+        }
+        self.restart_after_power_failure();
     }
 
     pub(super) fn take_other_effects(&mut self) -> Vec<ReplicatorCoreEffect> {

@@ -44,7 +44,7 @@ pub(super) fn events(word: &str, count: u64) -> Vec<LogOperation> {
 
 pub(super) fn connect(fixture: &mut ReplicatorFixture, message: ToReplicator) -> ReplicatorStreamId {
     let stream = fixture.started(
-        ReplicatorStartAction::TruncateTo(fixture.core.status().commit.index),
+        ReplicatorStartAction::ResumeFrom(fixture.core.status().commit.index + 1),
         0,
     );
     fixture.handle(ReplicatorCoreEvent::Received { stream, message });
@@ -56,7 +56,7 @@ pub(super) fn sealed(log: &[LogOperation], seed: u64) -> ReplicatorFixture {
     let mut fixture = ReplicatorFixture::with(config(10), seed);
     let stream = connect(&mut fixture, NODE_RETAINS);
     for ten in log.chunks(10) {
-        fixture.feed(stream, ten, ten.last().unwrap().index.0);
+        fixture.feed(stream, ten);
         fixture.settle();
     }
     fixture
@@ -100,7 +100,7 @@ fn no_crash_loses_an_operation_that_was_reported_as_kept() {
             let stream = connect(&mut fixture, NODE_RETAINS);
             let held = usize::try_from(fixture.core.status().commit.index.0).unwrap();
             let end = log.len().min(held + 7);
-            fixture.feed(stream, &log[held..end], end as u64);
+            fixture.feed(stream, &log[held..end]);
             for _ in 0..fixture.random.random_range(0..24) {
                 let _ = fixture.disk_step() || fixture.wake_step();
             }
@@ -209,7 +209,7 @@ fn an_executor_waits_at_a_damaged_chunk() {
     let log = events("order", 10);
     let mut fixture = ReplicatorFixture::with(config(10), 1);
     let stream = connect(&mut fixture, NODE_RETAINS);
-    fixture.feed(stream, &log, 10);
+    fixture.feed(stream, &log);
     while fixture.disk_step() || fixture.wake_step() {}
     let intact = fixture.disk.content(chunk(1, 10)).unwrap().to_vec();
     fixture.disk.remove(chunk(1, 10));
@@ -240,7 +240,7 @@ fn a_chunk_waits_for_space_and_the_node_learns_of_it() {
     let mut fixture = sealed(&log[..10], 1);
     let stream = connect(&mut fixture, NODE_RETAINS);
     fixture.disk.limit_to(fixture.disk.used_bytes());
-    fixture.feed(stream, &log[10..], 20);
+    fixture.feed(stream, &log[10..]);
     for _ in 0..50 {
         assert!(fixture.disk_step() || fixture.wake_step());
     }
@@ -289,7 +289,7 @@ fn a_copy_may_begin_after_the_first_operation() {
     let mut fixture = sealed(&[], 1);
     let stream = fixture.started(ReplicatorStartAction::BeginAfter(log[9].position()), 30);
     fixture.settle();
-    fixture.feed(stream, &log[10..], 30);
+    fixture.feed(stream, &log[10..]);
     fixture.settle();
     fixture.restart_after_power_failure();
     assert_eq!(kept(&fixture).sealed_through.0, 30);
@@ -352,7 +352,7 @@ fn writers_wait_while_compression_is_behind() {
     let mut fixture = ReplicatorFixture::with(config, 1);
     let stream = connect(&mut fixture, NODE_RETAINS);
     let waits = long_log(200).iter().any(|operation| {
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         // Everything goes on but the compression.
         while !fixture.disk_queue.is_empty() && fixture.disk_step()
             || fixture.execute_step()
@@ -380,5 +380,5 @@ fn a_copy_that_leaves_out_an_operation_is_refused() {
             .iter()
             .any(|effect| matches!(effect, ReplicatorCoreEffect::Close(..)))
     );
-    assert_eq!(fixture.core.status().last.index, OperationIndex(0));
+    assert_eq!(fixture.core.status().commit.index, OperationIndex(0));
 }

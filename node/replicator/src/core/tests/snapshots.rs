@@ -122,7 +122,7 @@ pub(super) fn filled(
     let mut fixture = ReplicatorFixture::with(config, 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     for operation in log {
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         fixture.settle();
     }
     fixture.take_other_effects();
@@ -165,9 +165,9 @@ fn snapshots_contain_durably_executed_operations() {
         stream,
         message: ToReplicator::TakeSnapshot { id: 4 },
     });
-    fixture.feed(stream, &ours, 2);
+    fixture.feed(stream, &ours[..2]);
     while fixture.execute_step() {}
-    assert_eq!(indexes(&fixture), (3, 2, 2, 0));
+    assert_eq!(indexes(&fixture), (2, 2, 2, 0));
     assert!(
         snapshots(&mut fixture).is_empty(),
         "a crash would undo the execution"
@@ -184,7 +184,7 @@ fn snapshots_contain_durably_executed_operations() {
         "the last request is answered once"
     );
     // Operations that are not durably executed are not in the snapshot.
-    fixture.feed(stream, &[], 3);
+    fixture.feed(stream, &ours[2..]);
     while fixture.execute_step() {}
     fixture.handle(ReplicatorCoreEvent::Received {
         stream,
@@ -204,11 +204,10 @@ fn snapshots_contain_durably_executed_operations() {
 
 #[test]
 fn restored_snapshot_replaces_the_log() {
-    // The log has 5 operations, of which 3 are committed; or none; or 5 with a different end.
-    for (terms, commit) in [(&[1, 1, 1, 1, 1][..], 3), (&[], 0), (&[1, 1, 1, 2, 2], 3)] {
+    for (terms, commit) in [(&[1, 1, 1][..], 3), (&[], 0)] {
         for power_failure in [false, true] {
             let ours = log(terms);
-            let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours, commit);
+            let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours);
             let stream = fixture.started(restore(POSITION_8), 20);
             chunk(&mut fixture, stream, 0, &STATE[..1]);
             fixture.settle();
@@ -234,7 +233,7 @@ fn restored_snapshot_replaces_the_log() {
             assert!(fixture.take_other_effects().iter().any(restored));
             let next = follows(POSITION_8, 4, "operation-9");
             assert!(fixture.core.accepts_feed());
-            fixture.feed(stream, std::slice::from_ref(&next), 9);
+            fixture.feed(stream, std::slice::from_ref(&next));
             fixture.settle();
             assert_eq!(fixture.executed_indexes.last(), Some(&9));
             assert_eq!(
@@ -248,7 +247,7 @@ fn restored_snapshot_replaces_the_log() {
             assert_eq!(indexes(&fixture), (9, 9, 9, 9));
             let position = fixture.core.position();
             assert_eq!(
-                (position.first_index, position.last),
+                (position.first_index, position.commit),
                 (OperationIndex(9), next.position())
             );
             assert_eq!(
@@ -267,7 +266,7 @@ fn restored_snapshot_replaces_the_log() {
 
 #[test]
 fn restored_snapshot_without_later_operations_survives_a_restart() {
-    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1, 1]), 2);
+    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1, 1]));
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     fixture.settle();
@@ -276,7 +275,7 @@ fn restored_snapshot_without_later_operations_survives_a_restart() {
     assert_eq!(
         (
             position.first_index,
-            position.last,
+            position.commit,
             position.commit,
             position.executed
         ),
@@ -291,7 +290,7 @@ fn restored_snapshot_without_later_operations_survives_a_restart() {
 fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
     let mut fixture = ReplicatorFixture::with_cap();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 20);
-    fixture.feed(stream, &log(&[1, 1, 1]), 3);
+    fixture.feed(stream, &log(&[1, 1, 1]));
     let stream = fixture.started(restore(POSITION_8), 20);
     chunk(&mut fixture, stream, 0, &STATE[..1]);
     assert!(!fixture.core.readiness().ready, "the node has not sent all of it");
@@ -310,7 +309,7 @@ fn snapshot_waits_until_the_executor_has_finished() {
     let ours = log(&[1, 1, 1]);
     let mut fixture = ReplicatorFixture::with_cap();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, &ours, 3);
+    fixture.feed(stream, &ours);
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     while fixture.disk_step() || fixture.wake_step() {}
@@ -329,12 +328,12 @@ fn snapshot_waits_until_the_executor_has_finished() {
 #[test]
 fn interrupted_restore_keeps_the_log_and_can_be_repeated() {
     let ours = log(&[1, 1, 1]);
-    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours, 2);
+    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours);
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, &STATE[..1]);
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
     fixture.settle();
-    assert_eq!(fixture.core.position().last, ours[2].position());
+    assert_eq!(fixture.core.position().commit, ours[2].position());
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 1, &STATE[1..]);
     assert!(
@@ -344,19 +343,19 @@ fn interrupted_restore_keeps_the_log_and_can_be_repeated() {
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     fixture.settle();
-    assert_eq!(fixture.core.position().last, POSITION_8);
+    assert_eq!(fixture.core.position().commit, POSITION_8);
 }
 
 #[test]
 fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
-    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1]), 1);
+    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1]));
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     fixture.take_other_effects();
     let stream = fixture.opened();
     let positions = |fixture: &mut ReplicatorFixture| -> Vec<(ReplicatorStreamId, u64)> {
         let told = |effect| match effect {
-            ReplicatorCoreEffect::Position(stream, position) => Some((stream, position.last.index.0)),
+            ReplicatorCoreEffect::Position(stream, position) => Some((stream, position.commit.index.0)),
             _ => None,
         };
         fixture
@@ -369,7 +368,7 @@ fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
     fixture.settle();
     assert_eq!(positions(&mut fixture), [(stream, 8)]);
     // A shutdown also completes the write.
-    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1]), 1);
+    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1]));
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     fixture.handle(ReplicatorCoreEvent::Stop);
@@ -418,7 +417,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
     ];
     for (name, action, chunks) in cases {
         let ours = log(&[1, 1, 1, 1, 1]);
-        let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours, 3);
+        let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours);
         let stream = fixture.started(action, 3);
         for (offset, data) in chunks {
             chunk(&mut fixture, stream, *offset, data);
@@ -456,7 +455,7 @@ fn start_during_a_restore_is_refused() {
     });
     assert!(rejected(&mut fixture).is_some());
     fixture.settle();
-    assert_eq!(fixture.core.position().last, POSITION_8, "it was under way");
+    assert_eq!(fixture.core.position().commit, POSITION_8, "it was under way");
 }
 
 #[test]
@@ -506,7 +505,7 @@ fn compaction_drops_only_whole_unneeded_chunks() {
         assert_eq!(fetch(&mut fixture, first.0), Ok(vec![ours[at].clone()]));
         fixture.restart_after_power_failure();
         let first_index = fixture.core.position().first_index;
-        let last = fixture.core.position().last;
+        let last = fixture.core.position().commit;
         assert_eq!((first_index, last), (first, ours[149].position()));
     }
 }
@@ -523,7 +522,7 @@ fn compaction_keeps_unexecuted_operations() {
         },
     });
     for operation in &ours {
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         while fixture.disk_step() || fixture.wake_step() {}
     }
     assert_eq!(fixture.core.status().compacted_through, OperationIndex(0));
@@ -541,7 +540,7 @@ fn disk_usage_is_limited_under_constant_load() {
     for round in 0..2_000_u64 {
         let operation = follows(previous, 1, noise());
         previous = operation.position();
-        fixture.feed(stream, &[operation], previous.index.0);
+        fixture.feed(stream, &[operation]);
         fixture.settle();
         if round % 20 == 19 {
             let index = previous.index - 10;
@@ -579,7 +578,7 @@ fn full_disk_drops_the_log_that_is_kept_for_clients() {
     // One block is free, for the small file that records where the log begins.
     fixture.disk.limit_to(fixture.disk.used_bytes() + 4096);
     for operation in &ours[150..] {
-        fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        fixture.feed(stream, std::slice::from_ref(operation));
         for _ in 0..20 {
             let _ = fixture.disk_step() || fixture.execute_step() || fixture.wake_step();
         }
@@ -635,7 +634,7 @@ fn crashes_during_compaction_and_restore_lose_nothing() {
             for step in &story {
                 life.run_step(&ours, step);
             }
-            assert_eq!(life.rig.core.position().last, ours[189].position());
+            assert_eq!(life.rig.core.position().commit, ours[189].position());
             assert_eq!(
                 life.rig.core.progress().durable_executed_index,
                 OperationIndex(190)
@@ -687,8 +686,7 @@ impl CrashScenarioFixture {
                     let stream = self.stream(log, range.start);
                     let last = usize::try_from(self.rig.core.progress().last_index.0).unwrap();
                     for operation in log.get(last..range.end).unwrap_or_default() {
-                        self.rig
-                            .feed(stream, std::slice::from_ref(operation), operation.index.0);
+                        self.rig.feed(stream, std::slice::from_ref(operation));
                         if !self.settle() {
                             break;
                         }
@@ -709,7 +707,7 @@ impl CrashScenarioFixture {
     fn stream(&mut self, log: &[LogOperation], base: usize) -> ReplicatorStreamId {
         loop {
             let stream = self.rig.opened();
-            let last = self.rig.core.position().last.index;
+            let last = self.rig.core.position().commit.index;
             let commit = self.rig.core.position().commit.index;
             let action = if last < OperationIndex(base as u64) {
                 restore(log[base - 1].position())

@@ -54,12 +54,10 @@ fn send_from_node(fixture: &mut ReplicatorFixture, stream: ReplicatorStreamId, m
 fn fed(config: ReplicatorCoreConfig, log: &[LogOperation]) -> (ReplicatorFixture, ReplicatorStreamId) {
     let mut fixture = ReplicatorFixture::with(config, 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    for operation in log {
-        fixture.feed(stream, std::slice::from_ref(operation), 0);
+    for submission in log.split_inclusive(LogOperation::ends_submission) {
+        fixture.feed(stream, submission);
         write(&mut fixture);
     }
-    fixture.feed(stream, &[], log.len() as u64);
-    write(&mut fixture);
     (fixture, stream)
 }
 
@@ -108,7 +106,7 @@ fn none_takes_over_a_backlog_without_reading_it_and_rounds_its_snapshot_down() {
     let ours = submissions(&[3, 100, 2], 10);
     let mut fixture = ReplicatorFixture::with(config(ExecutorKind::Log, 0), 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, &ours, 104);
+    fixture.feed(stream, &ours[..104]);
     write(&mut fixture);
     assert_eq!(fixture.core.status().executed.index, OperationIndex(0));
     fixture.config = config(ExecutorKind::None, 0);
@@ -116,7 +114,7 @@ fn none_takes_over_a_backlog_without_reading_it_and_rounds_its_snapshot_down() {
     assert_eq!(fixture.core.status().executed, ours[103].position());
     assert!(fixture.runs.is_empty());
     write(&mut fixture);
-    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(106)), 104);
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(105)), 104);
     send_from_node(&mut fixture, stream, ToReplicator::TakeSnapshot { id: 1 });
     assert_eq!(snapshot(&mut fixture), Some(ours[102].position()));
 }
@@ -224,16 +222,36 @@ fn a_state_machine_is_copied_at_the_end_of_a_submission() {
 fn a_copy_commits_only_whole_submissions_until_its_end() {
     let ours = submissions(&[3, 10, 5], 10);
     let mut fixture = ReplicatorFixture::with(config(ExecutorKind::None, 0), 1);
-    let stream = fixture.started(ReplicatorStartAction::TruncateTo(OperationIndex(0)), 18);
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 18);
     for (range, more_follow, commit) in [
         (0..5, true, 3),
         (5..9, true, 3),
         (9..14, true, 13),
         (14..16, false, 16),
     ] {
+        let received = range.end as u64;
         let mut copied = CopiedOperations::new(&ours[range], OperationIndex(18));
         copied.more_follow = more_follow;
         send_from_node(&mut fixture, stream, ToReplicator::Copied(copied));
-        assert_eq!(fixture.core.status().commit.index.0, commit);
+        let progress = fixture.core.progress();
+        assert_eq!(
+            (progress.last_index.0, progress.commit_index.0),
+            (received, commit)
+        );
     }
+}
+
+#[test]
+fn the_start_of_a_copied_submission_is_bounded_and_ends_with_its_stream() {
+    let ours = submissions(&[3, 2_000], 10);
+    let mut fixture = ReplicatorFixture::with(config(ExecutorKind::None, 0), 1);
+    for (range, received) in [(0..5, 5), (3..9, 9), (3..1_500, 3)] {
+        let stream = fixture.started(ReplicatorStartAction::ResumeFrom(ours[range.start].index), 18);
+        let mut copied = CopiedOperations::new(&ours[range], OperationIndex(2_003));
+        copied.more_follow = true;
+        send_from_node(&mut fixture, stream, ToReplicator::Copied(copied));
+        let progress = fixture.core.progress();
+        assert_eq!((progress.last_index.0, progress.commit_index.0), (received, 3));
+    }
+    assert!(fixture.core.readiness().reason.contains("has no end"));
 }

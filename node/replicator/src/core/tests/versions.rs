@@ -30,7 +30,7 @@ fn call(fixture: &mut ReplicatorFixture, node: &str) -> bool {
 
 #[test]
 fn other_version_is_logged_once_and_shown_until_a_node_is_admitted() {
-    let (mut fixture, stream) = ReplicatorFixture::holding(&log(&[1, 1]), 2);
+    let (mut fixture, stream) = ReplicatorFixture::holding(&log(&[1, 1]));
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
     let position = fixture.core.position();
     let logged = ["0.6.1", "0.6.1", "0.6.2"].map(|node| call(&mut fixture, node));
@@ -53,7 +53,7 @@ fn other_version_is_logged_once_and_shown_until_a_node_is_admitted() {
 #[test]
 fn level_outlasts_its_stream_but_does_not_cover_copied_operations() {
     let operations = log(&[1, 1, 1]);
-    let (mut fixture, first) = ReplicatorFixture::holding(&operations[..2], 2);
+    let (mut fixture, first) = ReplicatorFixture::holding(&operations[..2]);
     assert_eq!(fixture.core.feature_level(), None);
     let tell = |fixture: &mut ReplicatorFixture, stream, message| {
         fixture.handle(ReplicatorCoreEvent::Received { stream, message });

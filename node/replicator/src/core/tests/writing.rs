@@ -16,7 +16,7 @@ fn execution_and_progress_do_not_wait_for_the_disk() {
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     fixture.settle();
     let before = fixture.disk.fsyncs();
-    fixture.feed(stream, &log(&[1, 1, 1]), 3);
+    fixture.feed(stream, &log(&[1, 1, 1]));
     while fixture.execute_step() {}
     assert_eq!(
         (
@@ -55,7 +55,6 @@ fn large_amounts_are_written_without_delay() {
     fixture.feed(
         stream,
         &[follows(OperationPosition::default(), 1, vec![0; 20_000])],
-        0,
     );
     while fixture.disk_step() {}
     assert_eq!(fixture.core.status().persisted, OperationIndex(1));
@@ -65,7 +64,7 @@ fn large_amounts_are_written_without_delay() {
 fn executed_index_on_disk_is_never_ahead_of_the_executor() {
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, &log(&[1, 1, 1]), 3);
+    fixture.feed(stream, &log(&[1, 1, 1]));
     while fixture.disk_step() || fixture.wake_step() {}
     assert_eq!(fixture.core.status().persisted, OperationIndex(3));
     assert_eq!(fixture.progress.durable_executed_index, OperationIndex(0));
@@ -95,7 +94,7 @@ fn full_disk_stops_the_feed_until_there_is_room() {
         let operation = follows(previous, 1, vec![7; 100_000]);
         previous = operation.position();
         fed.push(previous.index.0);
-        fixture.feed(stream, &[operation], previous.index.0);
+        fixture.feed(stream, &[operation]);
         while fixture.disk_step() || fixture.execute_step() {}
         assert!(fed.len() < 1_000, "the feed is held up");
     }
@@ -131,7 +130,7 @@ fn a_failed_write_is_fatal() {
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     fixture.settle();
-    fixture.feed(stream, &log(&[1]), 1);
+    fixture.feed(stream, &log(&[1]));
     fixture.disk.fail_next(DiskErrorKind::Failed);
     fixture.settle();
     assert!(
@@ -146,7 +145,7 @@ fn shutdown_writes_the_whole_state() {
     let ours = log(&[1, 1, 1]);
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    fixture.feed(stream, &ours, 2);
+    fixture.feed(stream, &ours);
     fixture.take_other_effects();
     fixture.handle(ReplicatorCoreEvent::Stop);
     assert!(
@@ -172,41 +171,39 @@ fn shutdown_writes_the_whole_state() {
     fixture.restart_after_power_failure();
     let position = fixture.core.position();
     assert_eq!(
-        (position.last, position.executed),
-        (ours[2].position(), ours[1].position())
+        (position.commit, position.executed),
+        (ours[2].position(), ours[2].position())
     );
 }
 
 #[test]
-fn replaced_operations_stay_replaced_after_a_restart() {
+fn uncommitted_operations_of_an_earlier_release_are_cut_off_also_across_crashes() {
     let ours = log(&[1, 1, 1, 1]);
     let theirs = log(&[1, 1, 2, 2, 2]);
-    // The replacement arrives at each point while the old operations are written.
-    for steps in 0..4 {
-        let mut fixture = ReplicatorFixture::new();
-        let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-        fixture.settle();
-        fixture.feed(stream, &ours, 2);
+    for steps in 0..6 {
+        let (mut fixture, _) = ReplicatorFixture::holding(&ours[..2]);
+        fixture.restart_with_uncommitted(&ours[2..]);
         for _ in 0..steps {
-            let _ = fixture.wake_step() || fixture.disk_step();
+            fixture.disk_step();
         }
-        fixture.feed(stream, &theirs[2..], 2);
-        fixture.settle();
-        fixture.feed(stream, &[], 5);
+        fixture.restart_after_power_failure();
+        assert_eq!(fixture.core.position().commit, ours[1].position());
+        let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 5);
+        fixture.feed(stream, &theirs[2..]);
         fixture.settle();
         fixture.restart_after_power_failure();
         assert_eq!(
-            fixture.core.position().last,
+            fixture.core.position().commit,
             theirs[4].position(),
             "{steps} steps"
         );
-        assert_eq!(fixture.core.position().commit, theirs[4].position());
+        assert_eq!(super::snapshots::fetch(&mut fixture, 3).unwrap(), theirs[2..3]);
     }
 }
 
 #[test]
 fn directory_of_another_replicator_is_refused() {
-    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1]), 1);
+    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1]));
     let error = crate::core::ReplicatorCore::open(
         ReplicatorCoreConfig::new(2),
         &mut fixture.disk,
@@ -223,7 +220,7 @@ fn directory_of_another_replicator_is_refused() {
 
 #[test]
 fn log_without_an_identity_is_refused() {
-    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1]), 1);
+    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1]));
     let names = fixture.disk.names();
     let identity = names.iter().find(|name| name.to_string() == "identity").unwrap();
     let remove = raftlog_storage::DiskIoOp::Remove { file: *identity };
@@ -251,7 +248,7 @@ fn operations_stay_in_memory_until_they_are_on_disk() {
     let mut fixture = ReplicatorFixture::with(config, 1);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let ours = log(&[1, 1, 1]);
-    fixture.feed(stream, &ours, 0);
+    fixture.feed(stream, &ours);
     let weight: usize = ours.iter().map(LogOperation::weight).sum();
     assert_eq!(fixture.core.status().cached_bytes, weight);
     assert_eq!(fixture.core.status().unpersisted_bytes, weight);

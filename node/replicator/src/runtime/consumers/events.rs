@@ -5,8 +5,11 @@
 use raftlog_consumer_model::calls::{ConsumerRejection, Response};
 use raftlog_consumers::{ConsumerApiCall, ConsumerCallId};
 use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
-use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl, ReplicatorProgress};
+use raftlog_replicate_log::proposal::ProposalAnswer;
+use raftlog_replicate_log::{ConsumersControl, ReplicatorProgress};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+
+use crate::runtime::outbox::ProposalOutbox;
 
 pub(super) type ConsumerEventSender = mpsc::UnboundedSender<ConsumerTaskEvent>;
 
@@ -16,7 +19,7 @@ pub(super) enum ConsumerTaskEvent {
     /// The node's previous stream has ended. The next stream has begun, if there is one.
     Stream(Option<NodeStreamSenders>),
     /// A message of the node.
-    Control(ConsumersControl, OwnedSemaphorePermit),
+    Node(EpochMessage, OwnedSemaphorePermit),
     /// The call of a client.
     Call(
         ConsumerCallId,
@@ -32,11 +35,18 @@ pub(super) enum ConsumerTaskEvent {
     Stop(oneshot::Sender<()>),
 }
 
+/// A message of the node for the cores that work in the epochs of consumers.
+#[derive(Debug)]
+pub(in crate::runtime) enum EpochMessage {
+    Control(ConsumersControl),
+    Answer(Box<ProposalAnswer>),
+}
+
 /// The parts of the node's stream on which the task sends.
 #[derive(Debug)]
 pub(super) struct NodeStreamSenders {
     pub(super) messages: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
-    pub(super) checkpoint: watch::Sender<Option<ConsumerStateDeltaCheckpoint>>,
+    pub(super) proposals: ProposalOutbox,
     pub(super) progress: watch::Sender<ReplicatorProgress>,
 }
 

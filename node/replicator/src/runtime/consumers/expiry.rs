@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use raftlog_consumers::{
-    ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, SubjectSelection, TimedOperationIndex,
-};
+use raftlog_consumers::SubjectSelection;
+use raftlog_expiry_planner::{ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ConsumerFilter;
 use raftlog_reads::reader::{ReadCursorSink, ReadMemoryBudgetClass};

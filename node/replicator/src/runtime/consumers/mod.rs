@@ -22,11 +22,12 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_reads::reader::OperationReader;
-use raftlog_replicate_log::{ConsumersControl, ReplicatorStreamId};
+use raftlog_replicate_log::ReplicatorStreamId;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use super::handle::{OutboundNodeChannels, ReplicatorCoreHandle};
+pub(super) use events::EpochMessage;
 use events::{ConsumerEventSender, ConsumerTaskEvent, NodeStreamSenders};
 use history::ConsumerHistoryReader;
 use metrics::ConsumerMetrics;
@@ -151,7 +152,7 @@ impl ConsumerControlForwarder {
             self.stream = stream;
             let node = current.map(|(_, to_node)| NodeStreamSenders {
                 messages: to_node.messages.clone(),
-                checkpoint: to_node.checkpoint.clone(),
+                proposals: to_node.proposals.clone(),
                 progress: to_node.progress.clone(),
             });
             // This fails only if the task has ended, and then the process ends too.
@@ -165,15 +166,11 @@ impl ConsumerControlForwarder {
 
     /// Passes on a message of the current stream, and ignores those of others. Returns false if too many messages wait. The caller then has
     /// to end the stream.
-    pub(super) fn forward(&self, stream: ReplicatorStreamId, control: ConsumersControl) -> bool {
+    pub(super) fn forward(&self, stream: ReplicatorStreamId, message: EpochMessage) -> bool {
         if self.stream != Some(stream) {
             return true;
         }
         let slot = Arc::clone(&self.controls).try_acquire_owned();
-        slot.is_ok_and(|slot| {
-            self.events
-                .send(ConsumerTaskEvent::Control(control, slot))
-                .is_ok()
-        })
+        slot.is_ok_and(|slot| self.events.send(ConsumerTaskEvent::Node(message, slot)).is_ok())
     }
 }

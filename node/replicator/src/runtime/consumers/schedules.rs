@@ -6,8 +6,9 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
 use raftlog_proto::v1::ScheduleWalkObstacle::{self, NotIndexed, Unreadable};
 use raftlog_reads::reader::OperationReader;
+use raftlog_replicate_log::ConsumersControl;
+use raftlog_replicate_log::proposal::ProposalAnswer;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
-use raftlog_replicate_log::{ConsumersControl, FromReplicator};
 use raftlog_schedules::{
     ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
 };
@@ -21,8 +22,8 @@ pub(super) struct ScheduleWalkDriver {
     walker: ScheduleWalker,
     reader: Arc<OperationReader>,
     has_schedules: watch::Receiver<bool>,
-    /// The task that carries out the latest effect. Only a query has a result.
-    effect: JoinSet<Option<(ScheduleQueryId, ScheduleQueryResult)>>,
+    /// The task that carries out the latest query.
+    query: JoinSet<(ScheduleQueryId, ScheduleQueryResult)>,
 }
 
 impl ScheduleWalkDriver {
@@ -33,7 +34,7 @@ impl ScheduleWalkDriver {
             walker: ScheduleWalker::new(ScheduleWalkLimits::default()),
             reader,
             has_schedules,
-            effect: JoinSet::new(),
+            query: JoinSet::new(),
         }
     }
 
@@ -45,6 +46,10 @@ impl ScheduleWalkDriver {
         self.walker.control(clock::now(), control);
     }
 
+    pub(super) fn answered(&mut self, answer: &ProposalAnswer) {
+        self.walker.answered(clock::now(), answer);
+    }
+
     /// Waits for an event, and passes it to the core. Nothing is lost if this is cancelled.
     pub(super) async fn handle_next_event(&mut self) {
         tokio::select! {
@@ -53,10 +58,10 @@ impl ScheduleWalkDriver {
                     self.walker.schedule_indexed();
                 }
             }
-            Some(result) = self.effect.join_next() => match result.map_err(JoinError::try_into_panic) {
-                Ok(Some((id, found))) => self.walker.query_completed(clock::now(), id, found),
+            Some(result) = self.query.join_next() => match result.map_err(JoinError::try_into_panic) {
+                Ok((id, found)) => self.walker.query_completed(clock::now(), id, found),
                 Err(Ok(panic)) => std::panic::resume_unwind(panic),
-                Ok(None) | Err(Err(_)) => {}
+                Err(Err(_aborted)) => {}
             },
             else => std::future::pending::<()>().await,
         }
@@ -66,23 +71,16 @@ impl ScheduleWalkDriver {
         let Some((effect, stream)) = self.walker.poll(now).zip(stream) else {
             return;
         };
-        self.effect.abort_all();
+        self.query.abort_all();
         match effect {
             ScheduleEffect::Query(id, query) => {
                 let reader = Arc::clone(&self.reader);
-                self.effect.spawn(async move {
+                self.query.spawn(async move {
                     let result = run_query(&reader, query).await;
-                    Some((id, result.unwrap_or_else(ScheduleQueryResult::Failed)))
+                    (id, result.unwrap_or_else(ScheduleQueryResult::Failed))
                 });
             }
-            ScheduleEffect::Send(batch) => {
-                let messages = stream.messages.clone();
-                self.effect.spawn(async move {
-                    // This fails only if the stream has ended, which ends the epoch.
-                    let _ = messages.send(Ok(FromReplicator::Schedules(batch).encode())).await;
-                    None
-                });
-            }
+            ScheduleEffect::Propose(proposal) => stream.proposals.send(proposal),
         }
     }
 

@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering;
 use raftlog_consumer_model::calls::{Request, Response};
 use raftlog_consumers::{
     ConsumerCallAdmission, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerGeneration, ConsumerLimits,
-    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ExpiryEffect, ExpiryQueryId,
-    ExpiryQueryResult,
+    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult,
 };
+use raftlog_expiry_planner::{ExpiryEffect, ExpiryQueryId, ExpiryQueryResult};
 use raftlog_metrics::gauge_value;
 use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_process::clock;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use super::calls::{administrator, new_call};
-use super::events::{ConsumerCallResponder, ConsumerTaskEvent, NodeStreamSenders};
+use super::events::{ConsumerCallResponder, ConsumerTaskEvent, EpochMessage, NodeStreamSenders};
 use super::schedules::ScheduleWalkDriver;
 use super::{ConsumerEpochReadiness, ConsumerRuntime};
 
@@ -134,13 +134,17 @@ impl ConsumerTask {
                 self.shared.history.members.connect(messages);
                 self.stream = stream;
             }
-            ConsumerTaskEvent::Control(ConsumersControl::End, _slot) => {
+            ConsumerTaskEvent::Node(EpochMessage::Control(ConsumersControl::End), _slot) => {
                 self.control(ConsumersControl::End);
                 self.shared
                     .epoch
                     .send_replace(ConsumerEpochReadiness::Ended(Instant::now()));
             }
-            ConsumerTaskEvent::Control(control, _slot) => self.control(control),
+            ConsumerTaskEvent::Node(EpochMessage::Control(control), _slot) => self.control(control),
+            ConsumerTaskEvent::Node(EpochMessage::Answer(answer), _slot) => {
+                self.core.answered(&answer);
+                self.schedules.answered(&answer);
+            }
             ConsumerTaskEvent::Call(id, call, caller, _slot) => match self.core.call(clock::now(), id, *call)
             {
                 ConsumerCallAdmission::Accepted => _ = self.responders.insert(id, caller),
@@ -244,9 +248,9 @@ impl ConsumerTask {
                  operations; to deliver those, widen the filter again and reset the consumer",
                 self.node
             ),
-            ConsumerEffect::Checkpoint(checkpoint) => {
+            ConsumerEffect::Propose(proposal) => {
                 if let Some(stream) = &self.stream {
-                    stream.checkpoint.send_replace(Some(checkpoint));
+                    stream.proposals.send(proposal);
                     self.shared.metrics.totals.checkpoints.inc();
                 }
             }

@@ -20,6 +20,7 @@ use raftlog_executors::{ExecutionCoreAccess as _, ExecutorRuntime, PendingExecut
 use raftlog_history::{HistoryForkPoint, LogStorageNotice, fork};
 use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_process::volume::VolumeSpace;
+use raftlog_replicate_log::proposal::Proposer;
 use raftlog_replicate_log::{
     ConsumersControl, FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator,
 };
@@ -351,7 +352,7 @@ impl ReplicatorDriver {
 
     fn handle_node_message(&mut self, InboundNodeMessage { stream, message }: InboundNodeMessage) {
         match &message {
-            ToReplicator::Feed { operations, .. } => self.inbox.look_for_subjects(operations),
+            ToReplicator::Feed(operations) => self.inbox.look_for_subjects(operations),
             ToReplicator::Copied(copied)
                 if self
                     .inbox
@@ -381,14 +382,23 @@ impl ReplicatorDriver {
                 if let ConsumersControl::ReviewExpiry(request) = &mut control {
                     self.core.add_parked_to(Arc::make_mut(request));
                 }
-                self.update_consumer_stream();
-                if !self.consumers.forward(stream, control) {
-                    self.reject(stream, "too many messages about consumers are pending");
-                }
+                self.forward_to_consumers(stream, consumers::EpochMessage::Control(control));
+            }
+            (ToReplicator::Answer(answer), _)
+                if matches!(answer.id.proposer, Proposer::Consumers | Proposer::Schedules) =>
+            {
+                self.forward_to_consumers(stream, consumers::EpochMessage::Answer(answer));
             }
             (message, _) => self
                 .core
                 .handle(ReplicatorCoreEvent::Received { stream, message }),
+        }
+    }
+
+    fn forward_to_consumers(&mut self, stream: ReplicatorStreamId, message: consumers::EpochMessage) {
+        self.update_consumer_stream();
+        if !self.consumers.forward(stream, message) {
+            self.reject(stream, "too many messages about consumers are pending");
         }
     }
 
@@ -469,14 +479,9 @@ impl ReplicatorDriver {
                     self.metrics.snapshots_taken.inc();
                 }
             }
-            ReplicatorCoreEffect::Parking(stream, report) => {
+            ReplicatorCoreEffect::Propose(stream, proposal) => {
                 if let Some(to_node) = self.streams.get(&stream) {
-                    to_node.parking.send_replace(Some(report));
-                }
-            }
-            ReplicatorCoreEffect::Outputs(stream, outputs) => {
-                if !self.send_to_node(stream, FromReplicator::Outputs(outputs)) {
-                    self.reject(stream, "the node does not read its outputs");
+                    to_node.proposals.send(proposal);
                 }
             }
             ReplicatorCoreEffect::Executor(order) => {
@@ -511,11 +516,10 @@ impl ReplicatorDriver {
                     from,
                 });
             }
-            ReplicatorCoreEffect::Trace(core::ReplicatorProgressMessage::Committed { commit, total }) => {
+            ReplicatorCoreEffect::Trace(core::ReplicatorProgressMessage::Committed(commit)) => {
                 self.trace_logs.commit.log(CommitLine {
                     node: self.node,
                     commit,
-                    total,
                 });
             }
             ReplicatorCoreEffect::Fetched { id, result, commit } => {

@@ -17,8 +17,7 @@ pub(super) fn log(notice: &ReplicatorNotice) {
         ReplicatorNotice::Adopted { cluster, index, .. } => info!(%cluster, index = index.0, "{notice}"),
         ReplicatorNotice::Waiting { until: index, .. }
         | ReplicatorNotice::Log(
-            LogStorageNotice::Truncated { from: index, .. }
-            | LogStorageNotice::Erased { through: index, .. }
+            LogStorageNotice::Erased { through: index, .. }
             | LogStorageNotice::Restored { index, .. }
             | LogStorageNotice::Compacted { first: index, .. },
         )

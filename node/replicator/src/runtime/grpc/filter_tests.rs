@@ -77,8 +77,7 @@ fn run_process(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&
             &mut ChaCha8Rng::seed_from_u64(0),
         );
         let mut status = core.unwrap().status();
-        status.last = log.last().map_or_default(LogOperation::position);
-        status.commit = status.last;
+        status.commit = log.last().map_or_default(LogOperation::position);
         let (handle, mut inbox, _) = handle::channels(status, CancellationToken::new());
         let requests = std::mem::replace(&mut inbox.requests, mpsc::channel(1).1);
         let log = Arc::new(Mutex::new(log));

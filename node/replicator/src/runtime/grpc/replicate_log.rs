@@ -38,7 +38,7 @@ use raftlog_replicate_log::{
 use raftlog_version::VERSION;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
-use tokio_stream::wrappers::{ReceiverStream, WatchStream};
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -53,12 +53,13 @@ use crate::runtime::grpc::{erasure, lookups, parked, relayed, schedule_outcomes,
 use crate::runtime::handle::{
     InboundNodeMessage, OutboundNodeChannels, ReplicatorCoreHandle, ReplicatorCoreRequest,
 };
+use crate::runtime::outbox::ProposalOutbox;
 
 /// Maximum number of open streams: that of the node, and others that are being replaced or rejected.
 const STREAMS_MAX: usize = 16;
 /// Maximum time until the hello on a new stream.
 const HELLO_MAX: Duration = Duration::from_secs(10);
-/// Maximum number of messages queued for a node, except for progress, snapshots, results and responses to queries.
+/// Maximum number of messages queued for a node, except for progress, proposals, snapshots, results and responses to queries.
 const MESSAGES_MAX: usize = 64;
 /// Maximum number of queued chunks of a snapshot.
 const CHUNKS_MAX: usize = 1;
@@ -164,8 +165,7 @@ impl Replicator for ReplicatorService {
         let (messages, message_queue) = mpsc::channel(MESSAGES_MAX);
         let (progress, progresses) = watch::channel(ReplicatorProgress::default());
         let (executor, executors) = watch::channel(None);
-        let (parking, parked_sets) = watch::channel(None);
-        let (checkpoint, checkpoints) = watch::channel(None);
+        let (proposals, proposal_queue) = ProposalOutbox::new();
         let (chunks, chunk_queue) = mpsc::channel(CHUNKS_MAX);
         let (results, result_queue) = mpsc::channel(RESULTS_MAX);
         let (query_responses, response_queue) = mpsc::channel(QUERIES_MAX);
@@ -173,8 +173,7 @@ impl Replicator for ReplicatorService {
             messages,
             progress,
             executor,
-            parking,
-            checkpoint,
+            proposals,
             chunks,
             results,
             wanted_results: AwaitedExecutionResults::default(),
@@ -199,10 +198,7 @@ impl Replicator for ReplicatorService {
             }
             Ok(response)
         });
-        let parked_sets = WatchStream::from_changes(parked_sets)
-            .filter_map(|report| Some(Ok(FromReplicator::Parking(report?).encode())));
-        let checkpoints = WatchStream::from_changes(checkpoints)
-            .filter_map(|checkpoint| Some(Ok(FromReplicator::Checkpoint(checkpoint?).encode())));
+        let proposals = proposal_queue.map(|proposal| Ok(FromReplicator::Proposal(proposal).encode()));
         let messages = ReceiverStream::new(message_queue);
         let query_responses = ReceiverStream::new(response_queue);
         let chunks = ReceiverStream::new(chunk_queue);
@@ -212,8 +208,7 @@ impl Replicator for ReplicatorService {
             results
                 .merge(messages)
                 .merge(reports)
-                .merge(parked_sets)
-                .merge(checkpoints)
+                .merge(proposals)
                 .merge(query_responses)
                 .merge(chunks),
         ));

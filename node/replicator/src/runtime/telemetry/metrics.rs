@@ -130,7 +130,7 @@ impl ReplicatorMetrics {
         let size = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
         self.first.set(number(status.first_index.0));
         self.snapshot_kept.set(number(status.snapshot_kept.0));
-        self.last.set(number(status.last.index.0));
+        self.last.set(number(status.commit.index.0));
         self.commit.set(number(status.commit.index.0));
         self.executed.set(number(status.executed.index.0));
         self.durable_executed.set(number(status.durable_executed.0));

@@ -27,7 +27,6 @@ impl fmt::Display for ReplicateLogLine {
 pub(in crate::runtime) struct CommitLine {
     pub(in crate::runtime) node: NodeNumber,
     pub(in crate::runtime) commit: OperationIndex,
-    pub(in crate::runtime) total: OperationIndex,
 }
 
 impl RateLimitedLogLine for CommitLine {
@@ -40,8 +39,8 @@ impl fmt::Display for CommitLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "Node {}: commitIndex={}, total entries={}",
-            self.node, self.commit, self.total
+            "Node {0}: commitIndex={1}, total entries={1}",
+            self.node, self.commit
         )
     }
 }
@@ -61,7 +60,6 @@ mod tests {
                 CommitLine {
                     node: 1,
                     commit: OperationIndex(1),
-                    total: OperationIndex(1),
                 }
                 .to_string(),
                 "Node 1: commitIndex=1, total entries=1",

@@ -86,17 +86,26 @@ impl ConsumerLeaderFixture {
             let envelope = EncodedSubjectAndHeaders::new(subject, []).unwrap();
             self.log.submit(&envelope, &[Bytes::from(vec![b'x'; 256])]);
         }
-        self.node.feed(&self.log.0[fed..], self.log.0.len() as u64).await;
+        self.node.feed(&self.log.0[fed..]).await;
     }
 
     async fn handle(&mut self, answer: Answer) {
         match answer {
             Answer::Progress(progress) => self.is_watched = progress.watched,
-            Answer::Checkpoint(checkpoint) => {
-                assert_eq!(checkpoint.epoch, self.epoch);
+            Answer::Proposal(proposal) => {
+                assert_eq!(proposal.epoch, self.epoch);
+                let Some(v1::replicator_proposal::Change::Checkpoint(checkpoint)) = proposal.change else {
+                    panic!("{proposal:?}");
+                };
                 self.has_handed_over = checkpoint.last;
                 self.table.push(checkpoint.changes);
-                self.control(Event::Committed(true)).await;
+                let committed = v1::ProposalAnswer {
+                    proposer: v1::Proposer::Consumers.into(),
+                    epoch: proposal.epoch,
+                    number: proposal.number,
+                    ..Default::default()
+                };
+                self.node.send(Message::Answer(committed)).await;
             }
             Answer::ReadIndex(request) => {
                 let answer = v1::ReadIndexAnswer {

@@ -155,7 +155,7 @@ async fn new_leader_leases_nothing_while_its_replicator_may_lack_an_erasure() {
         reason::BACKPRESSURE,
     );
 
-    leader.node.feed(&leader.log.0[1..], 2).await;
+    leader.node.feed(&leader.log.0[1..]).await;
     assert_eq!(leader.pending("all").await, 2);
     assert_eq!(sorted(leader.consume("all", 2).await), [1, 2]);
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_model::parked::ParkedOperationSet;
+use raftlog_model::rejection::AppendRejection;
 use raftlog_planted::plant;
-use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
 use crate::entry::Payload;
@@ -30,52 +30,25 @@ impl RaftReplica {
         self.log().state().has_uncommitted_mark()
     }
 
-    /// Appends a mark after the leader's replicator has executed through that committed operation. Only one mark is
-    /// uncommitted at a time. Returns whether a mark was appended; without progress, none is.
-    pub fn mark_execution(&mut self, now: MonotonicTime, through: OperationIndex) -> bool {
-        self.raft.expire(now);
-        let committed = self.log().committed_operations();
-        let is_new = self.execution_mark() < through && through <= committed;
-        if !is_new || self.is_marking_execution() || self.executes_in().is_none() {
-            return false;
-        }
-        self.raft.append(Payload::ExecutionProgress {
-            executed_through: through,
-        });
-        true
-    }
-
-    /// Like [`RaftReplica::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
-    /// replicated set, a mark is appended even without progress. Returns whether the log has the set now, committed or not. So the result
-    /// may be true although nothing was appended.
-    pub fn mark_parking(
-        &mut self,
-        now: MonotonicTime,
+    /// The entry of an [`OwnEntry::Mark`](super::OwnEntry::Mark). There is none without progress or a change of the parked set.
+    pub(super) fn mark(
+        &self,
         through: OperationIndex,
-        set: &ParkedOperationSet,
-    ) -> bool {
-        self.raft.expire(now);
-        let state = self.state();
-        let committed = self.log().committed_operations();
-        let is_valid = through.max(set.last()) <= committed;
-        if !is_valid || self.is_marking_execution() || self.executes_in().is_none() {
-            return false;
+        parked: Option<&ParkedOperationSet>,
+    ) -> Result<Option<Payload>, AppendRejection> {
+        if through.max(parked.map_or_default(ParkedOperationSet::last)) > self.log().committed_operations() {
+            return Err(AppendRejection::Early);
         }
+        let has_progress = through > self.execution_mark();
         let executed_through = through.max(self.execution_mark());
-        let changes = state.parked.changes_to(set);
-        plant!(ParkedLostInFailover, let changes = changes.filter(|_| through > self.execution_mark()));
-        match changes {
-            Some(changes) => {
-                let changes = Arc::new(changes);
-                self.raft.append(Payload::Parking {
-                    executed_through,
-                    changes,
-                });
-            }
-            None => {
-                self.mark_execution(now, through);
-            }
-        }
-        true
+        let changes = parked.and_then(|set| self.state().parked.changes_to(set));
+        plant!(ParkedLostInFailover, let changes = changes.filter(|_| has_progress));
+        Ok(match changes {
+            Some(changes) => Some(Payload::Parking {
+                executed_through,
+                changes: Arc::new(changes),
+            }),
+            None => has_progress.then_some(Payload::ExecutionProgress { executed_through }),
+        })
     }
 }

@@ -1,18 +1,16 @@
 //! One member: consensus, and the rules by which its leader appends.
 //!
-//! `admission` decides every request of a client, with `conditions` and `duplicates`. Responses then wait in `waiting`. `ticks`, `outputs`,
-//! `execution_mark`, `expiry`, `schedules` and `checkpoints` append the leader's own entries. `events` passes all other events
-//! on to consensus.
+//! `admission` decides every request of a client, with `conditions` and `duplicates`. Responses then wait in `waiting`. `own_entries`
+//! appends the leader's own entries, by the rules in `execution_mark`, `schedules` and `ticks`. `events` passes all other events on to
+//! consensus.
 
 mod admission;
-mod checkpoints;
 mod clock_corrections;
 mod conditions;
 mod duplicates;
 mod events;
 mod execution_mark;
-mod expiry;
-mod outputs;
+mod own_entries;
 mod schedules;
 mod ticks;
 mod waiting;
@@ -36,8 +34,8 @@ use crate::proposal::{ProposalEffect, ProposalStreamId, SubjectLookupId};
 use crate::replicated_state::ReplicatedState;
 use conditions::AppendConditionCheckState;
 use duplicates::PendingDuplicateChecks;
+pub use own_entries::OwnEntry;
 use ticks::StateMachineTimerState;
-pub use ticks::StateMachineWakeOutcome;
 use waiting::PendingProposalResponses;
 
 /// The default of [`RaftReplica::set_subjects_max`].
@@ -200,6 +198,19 @@ impl RaftReplica {
         let term = self.term();
         let (hooks, log) = self.raft.application_mut();
         hooks.clocks.next_time(now, id, term, log)
+    }
+
+    /// The log time as far as this member knows it. Unless it leads, that is behind by the delay of messages.
+    pub fn known_log_time(&mut self, now: MonotonicTime) -> UnixMicros {
+        if self.assigns_log_time() {
+            return self.next_time(now);
+        }
+        let trusted = self
+            .application()
+            .clocks
+            .report(now)
+            .and_then(|clocks| clocks.trusted);
+        self.state().time.max(trusted.unwrap_or_default())
     }
 
     fn state(&self) -> &ReplicatedState {

@@ -1,28 +1,23 @@
-//! Appends the firings and cursors that the leader's replicator proposes. The replicator has checked the log up to an index, and the
+//! The precondition of a firing. The replicator has checked the log up to an index, and the
 //! [table of subjects](crate::subjects) covers the rest. So a firing needs no lookup, and firings stay in their order.
 
-use raftlog_model::attributes::{ERASE_SUBJECT, SubmitterIdentity};
+use raftlog_model::attributes::ERASE_SUBJECT;
 use raftlog_model::ids::OperationIndex;
-use raftlog_model::schedule::{ScheduleFiring, ScheduleFiringOutcome};
-use raftlog_model::submission::{Submission, SubmissionOperations};
+use raftlog_model::rejection::AppendRejection;
+use raftlog_model::schedule::ScheduleFiring;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
-use crate::entry::Payload;
 
 impl RaftReplica {
-    /// Appends a firing if it is due, and if neither its schedule nor `$erase` has an operation after `read_through`. Up to that committed
-    /// index, the setting has to be the latest operation of its schedule, and not erased.
-    pub fn append_firing(
+    /// Checks that a firing is due, and that neither its schedule nor `$erase` has an operation after `read_through`.
+    pub(super) fn check_firing(
         &mut self,
         now: MonotonicTime,
         firing: &ScheduleFiring,
         read_through: OperationIndex,
-    ) -> ScheduleFiringOutcome {
-        if !self.is_ready_for_schedules(now) {
-            return ScheduleFiringOutcome::Blocked;
-        }
+    ) -> Result<(), AppendRejection> {
         let time = self.next_time(now);
         let (marker, _) = firing
             .operations
@@ -33,40 +28,20 @@ impl RaftReplica {
         let is_superseded = table.last(marker.subject()) > Some(read_through);
         plant!(FiredAfterCancellation, let is_superseded = false);
         if is_superseded {
-            return ScheduleFiringOutcome::Superseded;
+            return Err(AppendRejection::Superseded);
         }
         let may_be_erased = table.last(ERASE_SUBJECT) > Some(read_through);
         plant!(FiredAfterErasure, let may_be_erased = false);
         let may_be_superseded = read_through < table.floor();
         plant!(FiredBelowTableFloor, let may_be_superseded = false);
         if may_be_erased || may_be_superseded {
-            return ScheduleFiringOutcome::Outdated;
+            return Err(AppendRejection::Outdated);
         }
         let is_early = time < firing.due_time;
         plant!(FiredEarly, let is_early = false);
         if is_early {
-            return ScheduleFiringOutcome::Early;
+            return Err(AppendRejection::Early);
         }
-        let operations = firing.operations.storable_at(self.feature_level());
-        let submission = Submission::new(operations, firing.submitter.clone(), time);
-        let at = self.raft.append(Payload::Submission(submission));
-        self.record_subjects(at);
-        ScheduleFiringOutcome::Appended
-    }
-
-    /// Appends the operation of a cursor, unless this member has to wait. Returns whether it did.
-    pub fn append_schedule_cursor(&mut self, now: MonotonicTime, operation: SubmissionOperations) -> bool {
-        if !self.is_ready_for_schedules(now) {
-            return false;
-        }
-        let submission = Submission::new(operation, SubmitterIdentity::member(), self.next_time(now));
-        let at = self.raft.append(Payload::Submission(submission));
-        self.record_subjects(at);
-        true
-    }
-
-    fn is_ready_for_schedules(&mut self, now: MonotonicTime) -> bool {
-        self.raft.expire(now);
-        self.assigns_log_time() && self.pause_reason().is_none() && self.check_space(now).is_ok()
+        Ok(())
     }
 }

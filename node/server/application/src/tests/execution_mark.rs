@@ -1,12 +1,25 @@
 //! Execution progress marks (`executeOn: leader`).
 
 use super::*;
+use crate::OwnEntry;
 
 impl RaftTestCluster {
     /// Reports that a member's replicator has executed `through`; returns whether the member appends a mark.
     fn mark(&mut self, n: u64, through: u64) -> bool {
         let now = self.now;
-        let marks = self.raft(n).mark_execution(now, OperationIndex(through));
+        let raft = self.raft(n);
+        let before = raft.log().last();
+        let through = OperationIndex(through);
+        let marks = raft
+            .append_own(
+                now,
+                OwnEntry::Mark {
+                    through,
+                    parked: None,
+                },
+            )
+            .is_ok()
+            && raft.log().last() != before;
         self.flush(n);
         self.deliver();
         marks

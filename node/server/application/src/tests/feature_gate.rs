@@ -7,6 +7,7 @@ use raftlog_time::UnixMicros;
 
 use super::append::submission;
 use super::*;
+use crate::OwnEntry;
 use crate::feature_gate::{ArchiverVersion, FeatureGateState, StoredArchiverCall};
 
 impl RaftTestCluster {
@@ -25,10 +26,16 @@ impl RaftTestCluster {
             values: [(key.into(), Some("value".into()))].into(),
         };
         let now = self.now;
-        assert!(
-            self.raft(n)
-                .append_checkpoint(now, &Arc::new(ReplicatedKvTableDelta(vec![change])))
-        );
+        let changes = &Arc::new(ReplicatedKvTableDelta(vec![change]));
+        self.raft(n)
+            .append_own(
+                now,
+                OwnEntry::Checkpoint {
+                    changes,
+                    may_use_reserve: false,
+                },
+            )
+            .unwrap();
         self.flush(n);
         self.deliver();
     }

@@ -7,7 +7,7 @@ use raftlog_time::UnixMicros;
 use super::append::submission;
 use super::table::checkpoint;
 use super::*;
-use crate::StateMachineWakeOutcome;
+use crate::OwnEntry;
 
 const FIRST: FeatureLevel = FeatureLevel::FIRST;
 const LATEST: FeatureLevel = FeatureLevel::LATEST;
@@ -115,13 +115,22 @@ fn leader_appends_nothing_of_its_own_or_of_clients_before_it_serves() {
         let raft = cluster.raft(leader);
         raft.set_wall_clock(now, UnixMicros(1 << 50));
         let appended = [
-            raft.mark_parking(now, OperationIndex(0), &ParkedOperationSet::default()),
-            raft.append_checkpoint(now, &changes),
-            raft.wake_state_machine(now, UnixMicros(0), OperationIndex(0))
-                == StateMachineWakeOutcome::Appended,
-            raft.append_outputs(now, 0, &operations),
-            raft.append_schedule_cursor(now, operations.clone()),
-        ];
+            OwnEntry::Mark {
+                through: OperationIndex(0),
+                parked: Some(&ParkedOperationSet::default()),
+            },
+            OwnEntry::Checkpoint {
+                changes: &changes,
+                may_use_reserve: false,
+            },
+            OwnEntry::Tick,
+            OwnEntry::Outputs {
+                after: 0,
+                operations: &operations,
+            },
+            OwnEntry::ScheduleCursor(&operations),
+        ]
+        .map(|entry| raft.append_own(now, entry).is_ok());
         cluster.append(leader, vec![submission(id, &["b"], &[])]);
         (appended, cluster.responses[&id].is_ok())
     };

@@ -1,18 +1,19 @@
 //! The leader's checks of a firing.
 
+use raftlog_model::rejection::AppendRejection::{self, Blocked, Early, Outdated, Superseded};
 use raftlog_model::schedule::ScheduleFiring;
-use raftlog_model::schedule::ScheduleFiringOutcome::{self, Appended, Blocked, Early, Outdated, Superseded};
 use raftlog_model::submission::SubmissionOperations;
 
 use super::append::submission;
 use super::feature_gate::started;
 use super::*;
+use crate::OwnEntry;
 use crate::proposal::SubjectLookupResponse;
 
 const SCHEDULE: &str = "$schedule/a#b";
 
 impl RaftTestCluster {
-    fn fire(&mut self, n: u64, due_in: Duration, read_through: u64) -> ScheduleFiringOutcome {
+    fn fire(&mut self, n: u64, due_in: Duration, read_through: u64) -> Result<(), AppendRejection> {
         let now = self.now;
         let proposal = submission(0, &[SCHEDULE, "a"], &[]);
         let firing = ScheduleFiring {
@@ -20,9 +21,13 @@ impl RaftTestCluster {
             submitter: proposal.submitter,
             operations: proposal.operations.unwrap(),
         };
-        let outcome = self
-            .raft(n)
-            .append_firing(now, &firing, OperationIndex(read_through));
+        let outcome = self.raft(n).append_own(
+            now,
+            OwnEntry::Firing {
+                firing: &firing,
+                read_through: OperationIndex(read_through),
+            },
+        );
         self.flush(n);
         self.deliver();
         outcome
@@ -33,10 +38,10 @@ impl RaftTestCluster {
 fn a_schedule_fires_once_and_never_early() {
     let (mut cluster, leader) = started();
     cluster.append(leader, vec![submission(1, &[SCHEDULE, "a"], &[])]);
-    assert_eq!(cluster.fire(leader % 3 + 1, Duration::ZERO, 1), Blocked);
-    assert_eq!(cluster.fire(leader, Duration::from_micros(1), 1), Early);
-    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Appended);
-    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Superseded);
+    assert_eq!(cluster.fire(leader % 3 + 1, Duration::ZERO, 1), Err(Blocked));
+    assert_eq!(cluster.fire(leader, Duration::from_micros(1), 1), Err(Early));
+    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Ok(()));
+    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Err(Superseded));
 
     cluster.append(leader, vec![submission(2, &["a", SCHEDULE], &[("a", 2)])]);
     let too_late = ProposalRejection::ConditionFailed {
@@ -51,9 +56,9 @@ fn a_schedule_fires_once_and_never_early() {
 #[test]
 fn an_uncommitted_erasure_or_cancellation_prevents_the_firing() {
     for (subject, expected) in [
-        ("$erase", Outdated),
-        (SCHEDULE, Superseded),
-        ("$schedule/a#c", Appended),
+        ("$erase", Err(Outdated)),
+        (SCHEDULE, Err(Superseded)),
+        ("$schedule/a#c", Ok(())),
     ] {
         let (mut cluster, leader) = started();
         cluster.append(leader, vec![submission(1, &[SCHEDULE], &[])]);
@@ -70,8 +75,8 @@ fn a_read_below_the_floor_of_the_subject_table_has_to_be_repeated() {
     for (subject, id) in [SCHEDULE, "b", "c", "d", "e"].into_iter().zip(1..) {
         cluster.append(leader, vec![submission(id, &[subject], &[(subject, id - 1)])]);
     }
-    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Outdated);
-    assert_eq!(cluster.fire(leader, Duration::ZERO, 5), Appended);
+    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Err(Outdated));
+    assert_eq!(cluster.fire(leader, Duration::ZERO, 5), Ok(()));
 }
 
 #[test]

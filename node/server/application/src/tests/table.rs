@@ -8,6 +8,7 @@ use raftlog_model::codec::LogDecodeError;
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
 
 use super::*;
+use crate::OwnEntry;
 use crate::replicated_state::{EntryValidationError, ReplicatedStateDecoder, ReplicatedStateEncodeProgress};
 
 /// Gives a group one value, or removes it if the value is empty.
@@ -67,7 +68,17 @@ fn encoded(state: &ReplicatedState) -> Vec<u8> {
 impl RaftTestCluster {
     fn checkpoint(&mut self, n: u64, name: &str, value: &'static str) -> bool {
         let now = self.now;
-        let is_appended = self.raft(n).append_checkpoint(now, &setting(name, value));
+        let changes = &setting(name, value);
+        let is_appended = self
+            .raft(n)
+            .append_own(
+                now,
+                OwnEntry::Checkpoint {
+                    changes,
+                    may_use_reserve: false,
+                },
+            )
+            .is_ok();
         self.flush(n);
         self.deliver();
         is_appended

@@ -12,17 +12,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use raftlog_application::RaftReplica;
+use raftlog_application::{OwnEntry, RaftReplica};
 use raftlog_model::clock::ClockCorrections;
 use raftlog_model::ids::Term;
-use raftlog_model::submission::SubmissionOperations;
-use raftlog_model::table::{CHANGES_BYTES_MAX, KvTableCursor, ReplicatedKvTableDelta};
+use raftlog_model::table::{CHANGES_BYTES_MAX, KvTableCursor};
 use raftlog_proto::v1::ExpiryReviewResponse;
-use raftlog_replicate_log::expiry::{ExpiryRecord, expire_operation};
-use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
+use raftlog_replicate_log::proposal::{ProposalOutcome, ProposedChange, Proposer};
+use raftlog_replicate_log::{ConsumerCheckpoint, ConsumersControl};
 use raftlog_time::MonotonicTime;
 
+use super::JoinedNodeCore;
 use super::expiry::{ExpiryReviewExchange, ExpirySupervisor};
+use super::proposals::OpenProposals;
 use crate::api::{ConsumerCheckpointCounts, NodeOutput, ToReplicator};
 
 /// While there are consumers, the replicator is sent the log time at this interval. That needs no deadline, because a leader wakes up for
@@ -57,7 +58,6 @@ enum ConsumerEpochState {
 struct ActiveConsumerEpoch {
     term: Term,
     phase: ConsumerEpochHandoverPhase,
-    unconfirmed: Option<UnconfirmedConsumerCheckpoint>,
     /// The value of `ConsumersControl::Full` that the replicator was last sent.
     is_full: bool,
     /// When the replicator was last sent the log time.
@@ -69,6 +69,8 @@ struct ActiveConsumerEpoch {
     /// A consumer had a delay at the last check.
     has_delays: bool,
     expiry_reviews: ExpiryReviewExchange,
+    /// Cutoffs were decided, and no review was requested since their answer.
+    awaits_cutoffs: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,19 +82,6 @@ enum ConsumerEpochHandoverPhase {
     HandedOver,
     /// The last checkpoint has arrived without a request, because the replicator stops. It would begin no further epoch.
     ReplicatorStops,
-}
-
-/// A checkpoint that the replicator does not know to be committed.
-#[derive(Debug)]
-enum UnconfirmedConsumerCheckpoint {
-    /// It waits until it may be appended.
-    Held(Arc<ReplicatedKvTableDelta>),
-    /// The checkpoint is in the log, or it is an empty last checkpoint, which needs no entry.
-    Appended,
-    /// It is an `$expire` operation that waits until it may be appended.
-    HeldExpiry(Arc<ExpiryRecord>, SubmissionOperations),
-    /// That operation is in the log, or was discarded.
-    DecidedExpiry,
 }
 
 fn send(control: ConsumersControl, outputs: &mut Vec<NodeOutput>) {
@@ -150,11 +139,11 @@ impl ConsumerEpochManager {
     }
 
     /// Whether a checkpoint waits to be appended. No `$expire` operation can pass it.
-    pub(super) fn holds_checkpoint(&self) -> bool {
-        let ConsumerEpochState::Active(epoch) = &self.state else {
-            return false;
-        };
-        matches!(epoch.unconfirmed, Some(UnconfirmedConsumerCheckpoint::Held(_)))
+    pub(super) fn holds_checkpoint(&self, proposals: &OpenProposals) -> bool {
+        matches!(
+            proposals.held(Proposer::Consumers, self.number),
+            Some(ProposedChange::Checkpoint(_))
+        )
     }
 
     pub(super) fn expiry_reviews(&self) -> Option<&ExpiryReviewExchange> {
@@ -172,10 +161,17 @@ impl ConsumerEpochManager {
         }
     }
 
-    /// Whether the epoch with this number goes on, and the node still leads in its term.
-    pub(super) fn is_current(&self, number: u64, raft: &RaftReplica) -> bool {
-        number == self.number
-            && matches!(&self.state, ConsumerEpochState::Active(epoch) if leads_in(raft, epoch.term))
+    /// The number of the epoch, if it goes on, and the node still leads in its term.
+    pub(super) fn current(&self, raft: &RaftReplica) -> Option<u64> {
+        matches!(&self.state, ConsumerEpochState::Active(epoch) if leads_in(raft, epoch.term))
+            .then_some(self.number)
+    }
+
+    /// Has the next review begin as soon as the cutoffs that were just decided have their answer.
+    pub(super) fn cutoffs_decided(&mut self) {
+        if let ConsumerEpochState::Active(epoch) = &mut self.state {
+            epoch.awaits_cutoffs = true;
+        }
     }
 
     pub(super) fn part_taken(&mut self) {
@@ -205,57 +201,22 @@ impl ConsumerEpochManager {
         matches!(&self.state, ConsumerEpochState::Active(epoch) if epoch.is_full)
     }
 
-    /// Takes a checkpoint. The error is the replicator's violation of the protocol.
-    pub(super) fn received(
-        &mut self,
-        checkpoint: ConsumerStateDeltaCheckpoint,
-        raft: &RaftReplica,
-    ) -> anyhow::Result<()> {
-        let ConsumerStateDeltaCheckpoint {
-            epoch: number,
-            changes,
-            is_last,
-            expiry,
-        } = checkpoint;
+    /// Notes that a checkpoint or cutoffs have arrived. The error is the replicator's violation of the protocol.
+    pub(super) fn take_turn(&mut self, is_previous_unanswered: bool, is_last: bool) -> anyhow::Result<()> {
         ensure!(
-            number <= self.number,
-            "the replicator sends a checkpoint of epoch {number}, which has not begun"
+            !is_previous_unanswered,
+            "the replicator sends a checkpoint before the previous checkpoint is committed"
         );
-        let epoch = match &mut self.state {
-            ConsumerEpochState::Active(epoch) if number == self.number && leads_in(raft, epoch.term) => epoch,
-            _ => return Ok(()),
-        };
-        match (epoch.phase, is_last) {
-            _ if epoch.unconfirmed.is_some() => {
-                bail!("the replicator sends a checkpoint before the previous checkpoint is committed")
-            }
-            (ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops, _) => {
-                bail!("the replicator sends a checkpoint after its last")
-            }
-            (ConsumerEpochHandoverPhase::Serving, true) => {
-                epoch.phase = ConsumerEpochHandoverPhase::ReplicatorStops;
-            }
-            (ConsumerEpochHandoverPhase::HandingOver, true) => {
-                epoch.phase = ConsumerEpochHandoverPhase::HandedOver;
-            }
-            (_, false) => {}
+        if let ConsumerEpochState::Active(epoch) = &mut self.state {
+            epoch.phase = match (epoch.phase, is_last) {
+                (ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops, _) => {
+                    bail!("the replicator sends a checkpoint after its last")
+                }
+                (ConsumerEpochHandoverPhase::Serving, true) => ConsumerEpochHandoverPhase::ReplicatorStops,
+                (ConsumerEpochHandoverPhase::HandingOver, true) => ConsumerEpochHandoverPhase::HandedOver,
+                (phase, false) => phase,
+            };
         }
-        epoch.unconfirmed = Some(if let Some(record) = expiry {
-            ensure!(
-                changes.0.is_empty() && record.cutoffs.highest() <= raft.log().committed_operations(),
-                "the replicator proposes cutoffs together with changes, or beyond the commit index"
-            );
-            let operation = SubmissionOperations::new(&[expire_operation(&record)])?;
-            UnconfirmedConsumerCheckpoint::HeldExpiry(record, operation)
-        } else if is_last && changes.0.is_empty() {
-            UnconfirmedConsumerCheckpoint::Appended
-        } else if raft.log().replicated_state().accepts(&changes) {
-            UnconfirmedConsumerCheckpoint::Held(changes)
-        } else {
-            bail!(
-                "the replicator sends a checkpoint that is empty, or beyond the limits of the table of consumers"
-            )
-        });
         Ok(())
     }
 
@@ -273,7 +234,7 @@ impl ConsumerEpochManager {
 
     /// Whether the last checkpoint was requested or has arrived, and may still be stored. It has leases, so it has to be committed, because a
     /// node without a successor has no transfer that would wait for that.
-    pub(super) fn awaits_last_checkpoint(&self) -> bool {
+    pub(super) fn awaits_last_checkpoint(&self, proposals: &OpenProposals) -> bool {
         let ConsumerEpochState::Active(epoch) = &self.state else {
             return false;
         };
@@ -281,19 +242,23 @@ impl ConsumerEpochManager {
             ConsumerEpochHandoverPhase::Serving => false,
             ConsumerEpochHandoverPhase::HandingOver => !epoch.is_full,
             ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops => {
-                !epoch.is_full && epoch.unconfirmed.is_some()
+                !epoch.is_full && proposals.is_unanswered(Proposer::Consumers, self.number)
             }
         }
     }
 
     /// Ends an epoch whose replicator has stopped serving for a transfer of leadership that has failed. The epoch first gets its
     /// checkpoint confirmed, so that clients learn the outcome of their commands. Returns whether it has ended.
-    pub(super) fn end_after_failed_transfer(&mut self, outputs: &mut Vec<NodeOutput>) -> bool {
+    pub(super) fn end_after_failed_transfer(
+        &mut self,
+        proposals: &OpenProposals,
+        outputs: &mut Vec<NodeOutput>,
+    ) -> bool {
         let is_over = |epoch: &ActiveConsumerEpoch| {
             matches!(
                 epoch.phase,
                 ConsumerEpochHandoverPhase::HandingOver | ConsumerEpochHandoverPhase::HandedOver
-            ) && (epoch.unconfirmed.is_none() || epoch.is_full)
+            ) && (!proposals.is_unanswered(Proposer::Consumers, self.number) || epoch.is_full)
         };
         let ends =
             !self.is_closing() && matches!(&self.state, ConsumerEpochState::Active(epoch) if is_over(epoch));
@@ -308,8 +273,7 @@ impl ConsumerEpochManager {
         send(ConsumersControl::End, outputs);
     }
 
-    /// Continues the exchange with a replicator that is being fed. `has_space` is false if the own log or disk is nearly full. Returns
-    /// whether a checkpoint was appended, or there is more to do for another reason.
+    /// Continues the exchange with a replicator that is being fed. `has_space` is false if the own log or disk is nearly full.
     pub(super) fn poll(
         &mut self,
         now: MonotonicTime,
@@ -317,7 +281,7 @@ impl ConsumerEpochManager {
         has_space: bool,
         expiry: &mut ExpirySupervisor,
         outputs: &mut Vec<NodeOutput>,
-    ) -> bool {
+    ) {
         if let ConsumerEpochState::Loading(term, _)
         | ConsumerEpochState::Active(ActiveConsumerEpoch { term, .. }) = self.state
             && !leads_in(raft, term)
@@ -328,7 +292,7 @@ impl ConsumerEpochManager {
             self.load(now, raft, expiry, outputs);
         }
         let ConsumerEpochState::Active(epoch) = &mut self.state else {
-            return false;
+            return;
         };
         epoch.send_time_if_due(now, raft, outputs);
         let is_full = !(has_space && raft.has_spare_space(now));
@@ -336,47 +300,24 @@ impl ConsumerEpochManager {
             epoch.is_full = is_full;
             send(ConsumersControl::Full(is_full), outputs);
         }
-        match &epoch.unconfirmed {
-            Some(UnconfirmedConsumerCheckpoint::Held(changes))
-                if (!is_full && raft.append_checkpoint(now, changes))
-                    || (expiry.takes_checkpoints_when_full(raft)
-                        && raft.append_checkpoint_for_expiry(now, changes)) =>
-            {
-                expiry.checkpoint_appended(changes.bytes());
-                self.counts.appended += 1;
-                self.counts.bytes += changes.bytes() as u64;
-                epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::Appended);
-                // The checkpoint may have set the first delay.
-                epoch.next_delay_check = now;
-                return true;
-            }
-            Some(UnconfirmedConsumerCheckpoint::Appended)
-                if !raft.log().state().has_uncommitted_checkpoint() =>
-            {
-                epoch.unconfirmed = None;
-                send(ConsumersControl::Committed, outputs);
-            }
-            Some(UnconfirmedConsumerCheckpoint::HeldExpiry(record, _)) if !expiry.allows(record) => {
-                epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::DecidedExpiry);
-                return true;
-            }
-            Some(UnconfirmedConsumerCheckpoint::HeldExpiry(record, operation))
-                if raft.append_expiry(now, operation) =>
-            {
-                expiry.record_appended(operation.as_bytes().len());
-                outputs.extend(expiry.announcements(record, raft));
-                epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::DecidedExpiry);
-                return true;
-            }
-            Some(UnconfirmedConsumerCheckpoint::DecidedExpiry) if !raft.has_uncommitted_expiry() => {
-                epoch.unconfirmed = None;
+    }
+
+    /// Asks for the next review of expiry, if that is due.
+    pub(super) fn request_review(
+        &mut self,
+        now: MonotonicTime,
+        raft: &mut RaftReplica,
+        proposals: &OpenProposals,
+        expiry: &mut ExpirySupervisor,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
+        if let ConsumerEpochState::Active(epoch) = &mut self.state {
+            if epoch.awaits_cutoffs && !proposals.is_unanswered(Proposer::Consumers, self.number) {
+                epoch.awaits_cutoffs = false;
                 epoch.expiry_reviews.next_request = None;
-                send(ConsumersControl::Committed, outputs);
             }
-            _ => {}
+            epoch.expiry_reviews.request_if_due(now, expiry, raft, outputs);
         }
-        epoch.expiry_reviews.request_if_due(now, expiry, raft, outputs);
-        false
     }
 
     /// Sends the next part of the table, and begins the epoch after the last.
@@ -408,19 +349,64 @@ impl ConsumerEpochManager {
             let mut epoch = ActiveConsumerEpoch {
                 term,
                 phase: ConsumerEpochHandoverPhase::Serving,
-                unconfirmed: None,
                 is_full: false,
                 time_sent_at: None,
                 corrections: Arc::default(),
                 next_delay_check: now,
                 has_delays: false,
                 expiry_reviews: ExpiryReviewExchange::default(),
+                awaits_cutoffs: false,
             };
             epoch.send_time_if_due(now, raft, outputs);
             epoch.expiry_reviews.request_if_due(now, expiry, raft, outputs);
             self.state = ConsumerEpochState::Active(epoch);
             send(ConsumersControl::Begin(self.number), outputs);
         }
+    }
+}
+
+impl JoinedNodeCore {
+    pub(super) fn check_checkpoint(&self, checkpoint: &ConsumerCheckpoint) -> anyhow::Result<()> {
+        let only_ends_handover = checkpoint.is_last && checkpoint.changes.0.is_empty();
+        ensure!(
+            only_ends_handover || self.raft.log().replicated_state().accepts(&checkpoint.changes),
+            "the replicator sends a checkpoint that is empty, or beyond the limits of the table of consumers"
+        );
+        Ok(())
+    }
+
+    /// A checkpoint is never rejected: it is held until it may be appended.
+    pub(super) fn append_checkpoint(
+        &mut self,
+        now: MonotonicTime,
+        checkpoint: &ConsumerCheckpoint,
+    ) -> Option<ProposalOutcome> {
+        let changes = &checkpoint.changes;
+        if changes.0.is_empty() {
+            return Some(ProposalOutcome::Committed);
+        }
+        let epochs = &mut self.replicator.epochs;
+        let may_use_reserve = self.expiry.takes_checkpoints_when_full(&self.raft);
+        if epochs.is_full() && !may_use_reserve {
+            return None;
+        }
+        self.raft
+            .append_own(
+                now,
+                OwnEntry::Checkpoint {
+                    changes,
+                    may_use_reserve,
+                },
+            )
+            .ok()?;
+        self.expiry.checkpoint_appended(changes.bytes());
+        epochs.counts.appended += 1;
+        epochs.counts.bytes += changes.bytes() as u64;
+        if let ConsumerEpochState::Active(epoch) = &mut epochs.state {
+            // The checkpoint may have set the first delay.
+            epoch.next_delay_check = now;
+        }
+        Some(ProposalOutcome::Committed)
     }
 }
 

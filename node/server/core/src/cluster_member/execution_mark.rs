@@ -3,12 +3,16 @@
 
 use std::time::Duration;
 
-use raftlog_application::RaftReplica;
+use anyhow::ensure;
+use raftlog_application::{OwnEntry, RaftReplica};
 use raftlog_model::ids::OperationIndex;
+use raftlog_model::parked::ParkedOperationSet;
+use raftlog_replicate_log::proposal::{ProposalOutcome, Proposer};
 use raftlog_time::MonotonicTime;
 
-use super::feed_context;
 use super::replicator::ReplicatorConnectionState;
+use super::{JoinedNodeCore, feed_context};
+use crate::api::NodeOutput;
 
 /// The minimum time between two marks. Each is one entry that covers everything executed since the last.
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
@@ -16,49 +20,99 @@ const MARK_INTERVAL: Duration = Duration::from_millis(100);
 const FULL_DISK_MARK_DELAY: Duration = Duration::from_secs(10);
 
 impl ReplicatorConnectionState {
-    /// The last operation that this leader's replicator has executed, if the log does not record it or the parked set yet.
-    fn unmarked(&self, raft: &RaftReplica) -> Option<OperationIndex> {
-        if !self.feed.executes_only_on_leader() {
-            return None;
+    /// The last operation that this leader's replicator has executed, if a mark may record it now. Its progress depends on one parked set,
+    /// so the proposal with that set has to be the latest, which has this number.
+    fn markable(&self, raft: &RaftReplica, parking_proposal: u64) -> Option<OperationIndex> {
+        let is_consistent = self.feed.reported_progress().parking_proposal == parking_proposal;
+        self.feed
+            .executed_as_leader(feed_context(raft))
+            .filter(|_| is_consistent && !raft.is_marking_execution())
+    }
+
+    /// The next mark, if there is anything to record.
+    fn next_mark(&self, raft: &RaftReplica) -> Option<NextMark> {
+        let epoch = self.feed.executor_epoch()?;
+        let through = self.markable(raft, self.proposals.last_number(Proposer::Executor, epoch))?;
+        if self.proposals.held(Proposer::Executor, epoch).is_some() {
+            return Some(NextMark::WithParkedSet);
         }
-        let through = self.feed.executed_as_leader(feed_context(raft))?;
-        let is_new = through > raft.execution_mark() || self.feed.unrecorded_parking(raft.log()).is_some();
-        (is_new && !raft.is_marking_execution()).then_some(through)
+        (through > raft.execution_mark()).then_some(NextMark::Progress(through))
     }
 
     pub(super) fn mark_deadline(&self, raft: &RaftReplica) -> MonotonicTime {
-        self.unmarked(raft)
-            .map_or(MonotonicTime::NEVER, |_| self.mark_due(raft))
+        match self.next_mark(raft) {
+            None => MonotonicTime::NEVER,
+            Some(NextMark::Progress(_)) if raft.writes_into_reserves() => {
+                self.mark_not_before + FULL_DISK_MARK_DELAY
+            }
+            Some(_) => self.mark_not_before,
+        }
+    }
+}
+
+enum NextMark {
+    /// The executor's proposal is held.
+    WithParkedSet,
+    /// The log has the executor's parked set, and lacks its progress up to this operation.
+    Progress(OperationIndex),
+}
+
+impl JoinedNodeCore {
+    pub(super) fn check_parked(&self, set: &ParkedOperationSet) -> anyhow::Result<()> {
+        let last = set.last();
+        let committed = feed_context(&self.raft).committed();
+        ensure!(
+            last <= committed,
+            "the replicator has parked operation {last}, but the commit index is {committed}"
+        );
+        Ok(())
     }
 
-    fn mark_due(&self, raft: &RaftReplica) -> MonotonicTime {
-        if raft.writes_into_reserves() && self.feed.unrecorded_parking(raft.log()).is_none() {
-            self.next_mark + FULL_DISK_MARK_DELAY
-        } else {
-            self.next_mark
+    /// A parked set is never rejected: it is held until the next mark is due, and the progress names its proposal.
+    pub(super) fn append_parked(
+        &mut self,
+        now: MonotonicTime,
+        set: &ParkedOperationSet,
+        number: u64,
+    ) -> Option<ProposalOutcome> {
+        let through = self.replicator.markable(&self.raft, number)?;
+        (now >= self.replicator.mark_not_before && self.append_mark(now, through, Some(set)))
+            .then_some(ProposalOutcome::Committed)
+    }
+
+    /// Appends a mark if one is due. Returns whether it did.
+    pub(super) fn poll_mark(&mut self, now: MonotonicTime, outputs: &mut Vec<NodeOutput>) -> bool {
+        self.poll_proposals(now, Proposer::Executor, outputs)
+            || now >= self.replicator.mark_deadline(&self.raft) && self.mark_progress(now)
+    }
+
+    /// Appends a mark now, if there is anything to record.
+    pub(super) fn mark_at_once(&mut self, now: MonotonicTime, outputs: &mut Vec<NodeOutput>) {
+        self.replicator.mark_not_before = now;
+        if !self.poll_proposals(now, Proposer::Executor, outputs) {
+            self.mark_progress(now);
         }
     }
 
-    /// Appends a mark if the interval has passed. Returns whether it did.
-    pub(super) fn poll_mark(&mut self, now: MonotonicTime, raft: &mut RaftReplica) -> bool {
-        now >= self.mark_due(raft) && self.mark_execution(now, raft)
+    fn mark_progress(&mut self, now: MonotonicTime) -> bool {
+        match self.replicator.next_mark(&self.raft) {
+            Some(NextMark::Progress(through)) => self.append_mark(now, through, None),
+            Some(NextMark::WithParkedSet) | None => false,
+        }
     }
 
-    /// Appends a mark now, if there is anything to record. Returns whether it did.
-    pub(super) fn mark_execution(&mut self, now: MonotonicTime, raft: &mut RaftReplica) -> bool {
-        let Some(through) = self.unmarked(raft) else {
-            return false;
-        };
-        let is_marked = match self.feed.unrecorded_parking(raft.log()) {
-            Some(report) if raft.mark_parking(now, through, &report.set) => {
-                self.feed.parking_recorded();
-                true
-            }
-            Some(_) => false,
-            None => raft.mark_execution(now, through),
-        };
+    fn append_mark(
+        &mut self,
+        now: MonotonicTime,
+        through: OperationIndex,
+        parked: Option<&ParkedOperationSet>,
+    ) -> bool {
+        let is_marked = self
+            .raft
+            .append_own(now, OwnEntry::Mark { through, parked })
+            .is_ok();
         if is_marked {
-            self.next_mark = now + MARK_INTERVAL;
+            self.replicator.mark_not_before = now + MARK_INTERVAL;
         }
         is_marked
     }

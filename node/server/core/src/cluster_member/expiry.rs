@@ -4,16 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::RaftReplica;
+use anyhow::ensure;
 use raftlog_application::feature_gate::FeatureGateState;
+use raftlog_application::{OwnEntry, RaftReplica};
 use raftlog_model::clock::STEP_MAX;
 use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{self, ExpiryObstacleKind};
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_replicate_log::expiry::{
-    ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule, ExpiryRules,
+    ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule, ExpiryRules, expire_operation,
 };
+use raftlog_replicate_log::proposal::{AppendRejection, ProposalOutcome};
 use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use raftlog_time::MonotonicTime;
 
@@ -141,10 +144,10 @@ impl ExpirySupervisor {
         may_have_cutoffs || !self.policy.rules.is_empty()
     }
 
-    /// Whether a proposal may be appended. The rules may have changed since its review.
-    pub(super) fn allows(&self, proposal: &ExpiryRecord) -> bool {
+    /// The rules may have changed since the review of a proposal.
+    fn has_rules_of(&self, proposal: &ExpiryRecord) -> bool {
         let is_current = |rule: &ExpiryRule| self.policy.rules.iter().any(|own| own == rule);
-        !self.is_blocked && proposal.rules.iter().all(|announced| is_current(&announced.rule))
+        proposal.rules.iter().all(|announced| is_current(&announced.rule))
     }
 
     /// Whether a checkpoint is appended although space is short. The replicator then sends only those that a cutoff waits for.
@@ -161,16 +164,8 @@ impl ExpirySupervisor {
         self.checkpoint_bytes = self.checkpoint_bytes.saturating_add(bytes + ENTRY_OVERHEAD_BYTES);
     }
 
-    pub(super) fn record_appended(&mut self, bytes: usize) {
-        self.record_bytes += bytes + ENTRY_OVERHEAD_BYTES;
-    }
-
     /// The log lines for the rules that a record announces.
-    pub(super) fn announcements(
-        &self,
-        record: &ExpiryRecord,
-        raft: &RaftReplica,
-    ) -> impl Iterator<Item = NodeOutput> {
+    fn announcements(&self, record: &ExpiryRecord, raft: &RaftReplica) -> impl Iterator<Item = NodeOutput> {
         let new_rules = record
             .rules
             .iter()
@@ -267,6 +262,37 @@ impl JoinedNodeCore {
         self.expiry.policy.rules = rules.unwrap_or_default();
     }
 
+    pub(super) fn check_cutoffs(&self, record: &ExpiryRecord) -> anyhow::Result<()> {
+        ensure!(
+            record.cutoffs.highest() <= self.raft.log().committed_operations(),
+            "the replicator proposes cutoffs beyond the commit index"
+        );
+        SubmissionOperations::new(&[expire_operation(record)])?;
+        Ok(())
+    }
+
+    pub(super) fn append_cutoffs(
+        &mut self,
+        now: MonotonicTime,
+        record: &ExpiryRecord,
+        outputs: &mut Vec<NodeOutput>,
+    ) -> Option<ProposalOutcome> {
+        let outcome = if self.expiry.is_blocked {
+            ProposalOutcome::Rejected(AppendRejection::Blocked)
+        } else if self.expiry.has_rules_of(record) {
+            let operation =
+                SubmissionOperations::new(&[expire_operation(record)]).expect("it was checked on arrival");
+            self.raft.append_own(now, OwnEntry::Cutoffs(&operation)).ok()?;
+            self.expiry.record_bytes += operation.as_bytes().len() + ENTRY_OVERHEAD_BYTES;
+            outputs.extend(self.expiry.announcements(record, &self.raft));
+            ProposalOutcome::Committed
+        } else {
+            ProposalOutcome::Rejected(AppendRejection::Outdated)
+        };
+        self.replicator.epochs.cutoffs_decided();
+        Some(outcome)
+    }
+
     pub(super) fn supervise_expiry(&mut self, now: MonotonicTime) {
         let leads = self.raft.is_leader();
         let feed = &self.replicator.feed;
@@ -312,8 +338,11 @@ impl JoinedNodeCore {
 
     /// Why this leader may append no `$expire` operation.
     fn expiry_obstacle(&self, now: MonotonicTime) -> Option<v1::ExpiryObstacle> {
-        let is_stuck =
-            self.replicator.epochs.holds_checkpoint() && !self.expiry.has_reserve_for_checkpoints(&self.raft);
+        let is_stuck = self
+            .replicator
+            .epochs
+            .holds_checkpoint(&self.replicator.proposals)
+            && !self.expiry.has_reserve_for_checkpoints(&self.raft);
         if is_stuck || self.expiry.record_bytes >= RECORD_BYTES_MAX {
             let message = "the disks are full, and expiry has used its part of their reserves: enlarge the volumes, or free space on them";
             return Some(obstacle(ExpiryObstacleKind::ReserveUsed, message.to_owned()));

@@ -83,11 +83,14 @@ impl JoinedNodeCore {
         if self.handover.is_none() && self.raft.has_planned_transfer() {
             self.begin_handover(now, None, outputs);
         }
-        let awaits = self.replicator.epochs.awaits_last_checkpoint();
+        let awaits = self
+            .replicator
+            .epochs
+            .awaits_last_checkpoint(&self.replicator.proposals);
         let Some(handover) = self.handover.take_if(|it| !awaits || now >= it.until) else {
             return false;
         };
-        self.replicator.mark_execution(now, &mut self.raft);
+        self.mark_at_once(now, outputs);
         if let Some(LeaderTransferRequest { id, target }) = handover.request {
             self.raft.transfer_leadership(now, id, target);
         }

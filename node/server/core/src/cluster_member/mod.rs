@@ -18,6 +18,7 @@ mod membership;
 mod moved_history;
 mod newest_snapshot;
 mod outputs;
+mod proposals;
 mod queries;
 mod removal;
 mod replicator;
@@ -39,6 +40,7 @@ use raftlog_application::proposal::ProposalEffect;
 use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex, RequestId};
 use raftlog_planted::plant;
 use raftlog_raft::membership::MembershipConfig;
+use raftlog_replicate_log::proposal::Proposer;
 use raftlog_storage::WalEvent;
 use raftlog_time::MonotonicTime;
 
@@ -365,13 +367,14 @@ impl JoinedNodeCore {
         }
         has_more |= self.poll_transfers(now, store, outputs)?;
         has_more |= self.poll_feed(now, store, outputs);
-        has_more |= self.replicator.poll_mark(now, &mut self.raft);
+        has_more |= self.poll_mark(now, outputs);
+        has_more |= self.poll_proposals(now, Proposer::Schedules, outputs);
         // Outputs come before the tick, because an output also tells the state machine the time.
+        has_more |= self.poll_proposals(now, Proposer::StateMachine, outputs);
         let link = &mut self.replicator;
         let health = link.machine_health();
-        has_more |= link
-            .output_fetcher
-            .poll(now, &link.feed, health, &mut self.raft, outputs);
+        link.output_fetcher
+            .poll(now, &link.feed, health, &self.raft, outputs);
         has_more |= self.replicator.poll_tick(now, &mut self.raft);
         self.queries.poll(self.replicator.feed.executed_by_now(), outputs);
         has_more |= self.poll_builder(now, store, outputs);
@@ -444,9 +447,7 @@ impl JoinedNodeCore {
 
     fn persist(&mut self, persist: ReplicaPersistRequest, store: &mut NodeStorage) {
         if let Some(from) = persist.truncate_from {
-            self.replicator
-                .feed
-                .truncated(self.raft.log().operation_index_at(from - 1));
+            self.replicator.feed.truncated();
             self.log_retention.size.truncate(from);
         }
         for entry in &persist.entries {

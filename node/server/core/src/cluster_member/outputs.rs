@@ -5,12 +5,15 @@
 
 use std::time::Duration;
 
-use raftlog_application::RaftReplica;
+use raftlog_application::{OwnEntry, RaftReplica};
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_planted::plant;
 use raftlog_replicate_log::StateMachineOutputBatch;
+use raftlog_replicate_log::proposal::{AppendRejection, ProposalOutcome};
 use raftlog_time::MonotonicTime;
 
+use super::JoinedNodeCore;
+use super::proposals::hold_if_blocked;
 use crate::api::{NodeOutput, StateMachineHealth, ToReplicator};
 use crate::feed::NodeToReplicatorSender;
 use crate::notice::NodeDiagnosticNotice;
@@ -25,8 +28,6 @@ pub(super) struct StateMachineOutputFetcher {
     /// The term, and the last operation in the log when this member began to lead on this stream. Until the state machine has applied
     /// it, its queue may have outputs that the log has from another version, under other numbers.
     inherited: Option<(Term, OperationIndex)>,
-    /// The last response, until it is appended or outdated.
-    response: Option<StateMachineOutputBatch>,
     /// When the last request is repeated, because its response had no output.
     retry: Option<MonotonicTime>,
     /// The number of the last output that a log line has reported as missing.
@@ -43,10 +44,6 @@ impl StateMachineOutputFetcher {
         self.requested = None;
     }
 
-    pub(super) fn received(&mut self, outputs: StateMachineOutputBatch) {
-        self.response = Some(outputs);
-    }
-
     /// Whether this leader waits for its state machine to emit outputs.
     pub(super) fn is_requesting(&self) -> bool {
         self.requested.is_some()
@@ -56,44 +53,24 @@ impl StateMachineOutputFetcher {
         self.retry.unwrap_or(MonotonicTime::NEVER)
     }
 
-    /// Appends the replicator's response if it may, or else sends a request if one is due. Returns whether it has appended. The parameter
-    /// `outputs` collects the actions of the node, and not the outputs of the state machine.
+    /// Sends a request if one is due. The parameter `outputs` collects the actions of the node, and not the outputs of the state machine.
     pub(super) fn poll(
         &mut self,
         now: MonotonicTime,
         feed: &NodeToReplicatorSender,
         health: StateMachineHealth,
-        raft: &mut RaftReplica,
+        raft: &RaftReplica,
         outputs: &mut Vec<NodeOutput>,
-    ) -> bool {
-        // A wrong output would stay in the log permanently. So a diverged state machine leaves outputs to the next leader, if there is one.
-        let awaits_successor = health == StateMachineHealth::Diverged && has_successor(now, raft);
-        let Some(after) = raft.appends_outputs_after().filter(|_| !awaits_successor) else {
+    ) {
+        let Some(after) = wanted_after(now, health, raft) else {
             self.requested = None;
-            self.response = None;
             self.retry = None;
-            return false;
+            return;
         };
         self.inherited.take_if(|(term, _)| *term != raft.term());
         let (_, inherited) = *self
             .inherited
             .get_or_insert((raft.term(), raft.log().replicated_state().operation_index));
-        match self.response.take().filter(|response| response.after == after) {
-            Some(StateMachineOutputBatch {
-                operations: Some(operations),
-                ..
-            }) => {
-                if raft.append_outputs(now, after, &operations) {
-                    return true;
-                }
-                self.response = Some(StateMachineOutputBatch {
-                    after,
-                    operations: Some(operations),
-                });
-            }
-            Some(_) => self.note_missing(now, after + 1, raft, outputs),
-            None => {}
-        }
         if self.retry.take_if(|at| now >= *at).is_some() {
             self.requested = None;
         }
@@ -107,10 +84,12 @@ impl StateMachineOutputFetcher {
             let request = (raft.term(), after);
             if self.requested != Some(request) {
                 self.requested = Some(request);
-                outputs.push(NodeOutput::Replicator(ToReplicator::OutputsWanted { after }));
+                outputs.push(NodeOutput::Replicator(ToReplicator::OutputsWanted {
+                    epoch: raft.term().0,
+                    after,
+                }));
             }
         }
-        false
     }
 
     /// Logs that the state machine has lost count. Each output in the log uses up a number, so a state that includes the whole log cannot
@@ -148,6 +127,37 @@ impl StateMachineOutputFetcher {
             }));
         }
     }
+}
+
+impl JoinedNodeCore {
+    pub(super) fn outputs_epoch(&self, now: MonotonicTime) -> Option<u64> {
+        wanted_after(now, self.replicator.machine_health(), &self.raft).map(|_| self.raft.term().0)
+    }
+
+    pub(super) fn append_outputs(
+        &mut self,
+        now: MonotonicTime,
+        batch: &StateMachineOutputBatch,
+        outputs: &mut Vec<NodeOutput>,
+    ) -> Option<ProposalOutcome> {
+        let after = batch.after;
+        if let Some(operations) = &batch.operations {
+            return hold_if_blocked(self.raft.append_own(now, OwnEntry::Outputs { after, operations }));
+        }
+        if self.raft.appends_outputs_after() == Some(after) {
+            self.replicator
+                .output_fetcher
+                .note_missing(now, after + 1, &self.raft, outputs);
+        }
+        Some(ProposalOutcome::Rejected(AppendRejection::Outdated))
+    }
+}
+
+/// The number of outputs in the log, if this member is to append the next.
+fn wanted_after(now: MonotonicTime, health: StateMachineHealth, raft: &RaftReplica) -> Option<u64> {
+    // A wrong output would stay in the log permanently. So a diverged state machine leaves outputs to the next leader, if there is one.
+    let awaits_successor = health == StateMachineHealth::Diverged && has_successor(now, raft);
+    raft.appends_outputs_after().filter(|_| !awaits_successor)
 }
 
 /// Whether another voter can take over with a state machine that works. Right after an election, voters have some time to respond.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raftlog_application::RaftReplica;
 use raftlog_model::ids::{ClusterId, OperationIndex, RequestId};
 use raftlog_raft::message::ReportedExecutor;
+use raftlog_replicate_log::proposal::Proposer;
 use raftlog_time::MonotonicTime;
 
 use super::commit_throttle::CommitNotificationThrottle;
@@ -13,6 +14,7 @@ use super::epochs::ConsumerEpochManager;
 use super::execution_health::ExecutionHealth;
 use super::machine_health::StateMachineMonitor;
 use super::outputs::StateMachineOutputFetcher;
+use super::proposals::OpenProposals;
 use super::retroactive_outputs::ReplayEmittedOutputDetector;
 use super::schedules::ScheduleFiringMonitor;
 use super::wal_io::{WalReadPurpose, WalReadRange};
@@ -36,6 +38,7 @@ const FIRST_READ_ID: RequestId = 1 << 63;
 pub(super) struct ReplicatorConnectionState {
     pub(super) feed: NodeToReplicatorSender,
     pub(super) throttle: CommitNotificationThrottle,
+    pub(super) proposals: OpenProposals,
     pub(super) epochs: ConsumerEpochManager,
     pub(super) schedules: ScheduleFiringMonitor,
     pub(super) output_fetcher: StateMachineOutputFetcher,
@@ -46,7 +49,7 @@ pub(super) struct ReplicatorConnectionState {
     /// The last snapshot that this process has taken is of a state machine.
     pub(super) has_saved_state: bool,
     /// When the next execution mark may be appended.
-    pub(super) next_mark: MonotonicTime,
+    pub(super) mark_not_before: MonotonicTime,
     /// When the leader may have to append a tick, the entry that wakes state machines at their deadline. This is not `NodeInput::Tick`.
     pub(super) next_tick: MonotonicTime,
     /// From this time on, consumers do not wait for the replicator any more; [`MonotonicTime::NEVER`] while it can serve them.
@@ -58,6 +61,7 @@ impl ReplicatorConnectionState {
         Self {
             feed: NodeToReplicatorSender::new(cluster),
             throttle: CommitNotificationThrottle::default(),
+            proposals: OpenProposals::default(),
             epochs: ConsumerEpochManager::default(),
             schedules: ScheduleFiringMonitor::default(),
             output_fetcher: StateMachineOutputFetcher::default(),
@@ -66,7 +70,7 @@ impl ReplicatorConnectionState {
             machine: StateMachineMonitor::default(),
             retroactive_outputs: ReplayEmittedOutputDetector::default(),
             has_saved_state: false,
-            next_mark: MonotonicTime::default(),
+            mark_not_before: MonotonicTime::default(),
             next_tick: MonotonicTime::NEVER,
             reconnect_deadline: MonotonicTime::NEVER,
         }
@@ -184,6 +188,8 @@ impl JoinedNodeCore {
     ) {
         match message {
             FromReplicator::Position(position) => {
+                // The executor's epochs are counted from here.
+                self.replicator.proposals = OpenProposals::default();
                 let is_own = self.replicator.feed.is_own_cluster(&position, self.parent());
                 if is_own {
                     self.policy.has_cap = position.cap.is_some();
@@ -208,12 +214,8 @@ impl JoinedNodeCore {
                 self.raft.set_executor(ReportedExecutor::of_kind(&status.kind));
                 self.replicator.feed.executor(Arc::from(status));
             }
-            FromReplicator::Parking(report) => {
-                if let Err(why) = self
-                    .replicator
-                    .feed
-                    .parking_reported(report, feed_context(&self.raft))
-                {
+            FromReplicator::Proposal(proposal) => {
+                if let Err(why) = self.proposal_received(now, proposal) {
                     self.close_stream(why.to_string(), store, outputs);
                 }
             }
@@ -246,16 +248,9 @@ impl JoinedNodeCore {
                     self.close_stream(why.to_string(), store, outputs);
                 }
             }
-            FromReplicator::Checkpoint(checkpoint) => {
-                if let Err(why) = self.replicator.epochs.received(checkpoint, &self.raft) {
-                    self.close_stream(why.to_string(), store, outputs);
-                }
-            }
             FromReplicator::Expiry(response) => {
                 self.replicator.epochs.expiry_reviewed(response, &self.expiry);
             }
-            FromReplicator::Schedules(batch) => self.fire_schedules(now, &batch, outputs),
-            FromReplicator::Outputs(emitted) => self.replicator.output_fetcher.received(emitted),
             // The runtime passes results directly to the clients that wait for them.
             FromReplicator::Results(_) => {}
         }
@@ -361,10 +356,15 @@ impl JoinedNodeCore {
             return self.poll_handover(now, outputs);
         }
         let has_space = self.log_retention.has_space_for_checkpoints();
-        let has_appended = epochs.poll(now, &mut self.raft, has_space, &mut self.expiry, outputs);
+        epochs.poll(now, &mut self.raft, has_space, &mut self.expiry, outputs);
+        let has_decided = self.poll_proposals(now, Proposer::Consumers, outputs);
+        let ReplicatorConnectionState {
+            epochs, proposals, ..
+        } = &mut self.replicator;
+        epochs.request_review(now, &mut self.raft, proposals, &mut self.expiry, outputs);
         let is_leaving = self.handover.is_some() || self.raft.is_transferring();
-        let has_ended = !is_leaving && epochs.end_after_failed_transfer(outputs);
-        self.poll_handover(now, outputs) || has_appended || has_ended
+        let has_ended = !is_leaving && epochs.end_after_failed_transfer(proposals, outputs);
+        self.poll_handover(now, outputs) || has_decided || has_ended
     }
 
     pub(crate) fn request_commit_index(

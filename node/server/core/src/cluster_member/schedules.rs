@@ -1,16 +1,16 @@
-//! The node's half of the [exchange by which schedules fire](raftlog_replicate_log::schedule_batch), and the status that follows from it.
+//! Appends the firings that the replicator proposes, and derives the status of schedules from its batches.
 
 use std::time::Duration;
 
+use raftlog_application::OwnEntry;
 use raftlog_model::ids::Term;
 use raftlog_proto::v1::{self, ScheduleWalkObstacle};
-use raftlog_replicate_log::ConsumersControl;
-use raftlog_replicate_log::schedule::ScheduleFiringOutcome;
-use raftlog_replicate_log::schedule_batch::{DueScheduleBatch, DueScheduleBatchOutcome};
+use raftlog_replicate_log::proposal::{AppendRejection, ProposalOutcome, Proposer};
+use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::JoinedNodeCore;
-use crate::api::{NodeOutput, ScheduleFiringCounts, ToReplicator};
+use crate::api::{NodeOutput, ScheduleFiringCounts};
 use crate::notice::NodeDiagnosticNotice;
 
 /// A replicator that walks sends its batches more often than this, even if its searches time out.
@@ -42,24 +42,17 @@ struct ScheduleWalkReport {
     /// The replicator drops no operation.
     keeps_history: bool,
     /// Why the node could not append the schedules at `reached_time`.
-    rejection: Option<ScheduleFiringOutcome>,
+    rejection: Option<AppendRejection>,
 }
 
 impl JoinedNodeCore {
-    pub(super) fn fire_schedules(
+    pub(super) fn append_firings(
         &mut self,
         now: MonotonicTime,
         batch: &DueScheduleBatch,
         outputs: &mut Vec<NodeOutput>,
-    ) {
-        if !self.replicator.epochs.is_current(batch.epoch, &self.raft) {
-            return;
-        }
-        let (settled, rejection) = self.append_firings(now, batch);
-        if let Some(cursor) = batch.cursor {
-            // The replicator finds out from the log whether it was appended.
-            self.raft.append_schedule_cursor(now, cursor.operation());
-        }
+    ) -> ProposalOutcome {
+        let outcome = self.append_batch(now, batch);
         let time = self.raft.next_time(now);
         let earlier = self.last_walk_report();
         let reached_time = batch
@@ -82,42 +75,41 @@ impl JoinedNodeCore {
             reached_time,
             obstacle: batch.obstacle,
             keeps_history: replicator.retain_all,
-            rejection: rejection.or(earlier_rejection).filter(|_| settled == 0),
+            rejection: match outcome {
+                ProposalOutcome::Rejected(rejection) if !batch.firings.is_empty() => Some(rejection),
+                _ => earlier_rejection.filter(|_| batch.firings.is_empty()),
+            },
         });
-        let corrections = self.raft.clock_corrections(now);
-        let log = self.raft.log();
-        let response = ConsumersControl::SchedulesSettled(DueScheduleBatchOutcome {
-            settled,
-            time,
-            last_index: log.operation_index_at(log.last().index),
-            corrections,
-        });
-        outputs.push(NodeOutput::Replicator(ToReplicator::Consumers(response)));
+        outcome
     }
 
-    /// Returns the number of settled firings, and the outcome that has ended the batch early. Going on would break the order, and let a
-    /// cursor pass a pending schedule.
-    fn append_firings(
-        &mut self,
-        now: MonotonicTime,
-        batch: &DueScheduleBatch,
-    ) -> (usize, Option<ScheduleFiringOutcome>) {
+    /// Ends at the first firing that is rejected. Going on would break the order, and let a cursor pass a pending schedule.
+    fn append_batch(&mut self, now: MonotonicTime, batch: &DueScheduleBatch) -> ProposalOutcome {
         let counts = &mut self.replicator.schedules.counts;
+        let read_through = batch.read_through;
         for (settled, firing) in batch.firings.iter().enumerate() {
             let is_only_marker = firing.operations.count() == 1;
-            match self.raft.append_firing(now, firing, batch.read_through) {
-                ScheduleFiringOutcome::Appended if is_only_marker => counts.failed += 1,
-                ScheduleFiringOutcome::Appended => counts.fired += 1,
-                ScheduleFiringOutcome::Superseded => {}
-                rejection @ (ScheduleFiringOutcome::Early
-                | ScheduleFiringOutcome::Outdated
-                | ScheduleFiringOutcome::Blocked) => {
+            match self
+                .raft
+                .append_own(now, OwnEntry::Firing { firing, read_through })
+            {
+                Ok(()) if is_only_marker => counts.failed += 1,
+                Ok(()) => counts.fired += 1,
+                Err(AppendRejection::Superseded) => {}
+                Err(rejection) => {
                     counts.retried_batches += 1;
-                    return (settled, Some(rejection));
+                    return ProposalOutcome::ended_by(rejection, settled);
                 }
             }
         }
-        (batch.firings.len(), None)
+        if let Some(cursor) = batch.cursor
+            && let Err(rejection) = self
+                .raft
+                .append_own(now, OwnEntry::ScheduleCursor(&cursor.operation()))
+        {
+            return ProposalOutcome::ended_by(rejection, batch.firings.len());
+        }
+        ProposalOutcome::Committed
     }
 
     fn last_walk_report(&self) -> Option<ScheduleWalkReport> {
@@ -128,11 +120,18 @@ impl JoinedNodeCore {
     pub(super) fn schedule_status(&self, now: MonotonicTime) -> Option<v1::ScheduleStatus> {
         let report = self.last_walk_report()?;
         let silence = now - report.arrived;
+        let epoch = self.replicator.epochs.current(&self.raft);
+        let awaits_commit = epoch.is_some_and(|epoch| {
+            self.replicator
+                .proposals
+                .is_unanswered(Proposer::Schedules, epoch)
+        });
         let obstacle = match (report.obstacle, report.rejection) {
+            _ if silence > SILENCE_MAX && awaits_commit => BLOCKED,
             _ if silence > SILENCE_MAX => SILENT,
             (ScheduleWalkObstacle::Unreadable, _) => UNREADABLE,
-            (_, Some(ScheduleFiringOutcome::Blocked)) => BLOCKED,
-            (ScheduleWalkObstacle::NotIndexed, _) | (_, Some(ScheduleFiringOutcome::Outdated)) => NOT_INDEXED,
+            (_, Some(AppendRejection::Blocked)) => BLOCKED,
+            (ScheduleWalkObstacle::NotIndexed, _) | (_, Some(AppendRejection::Outdated)) => NOT_INDEXED,
             _ if !report.keeps_history => HAS_CAP,
             _ => "",
         };

@@ -1,7 +1,6 @@
 //! Passes the deadline of the own state machine to consensus, which appends a tick when it is due.
 
-use raftlog_application::RaftReplica;
-use raftlog_application::StateMachineWakeOutcome;
+use raftlog_application::{OwnEntry, RaftReplica};
 use raftlog_time::MonotonicTime;
 
 use super::replicator::ReplicatorConnectionState;
@@ -17,12 +16,11 @@ impl ReplicatorConnectionState {
         let Some(wake_at) = progress.wake_at else {
             return false;
         };
-        match raft.wake_state_machine(now, wake_at, progress.executed_index) {
-            StateMachineWakeOutcome::Appended => true,
-            StateMachineWakeOutcome::Later(time) => {
-                self.next_tick = time;
-                false
-            }
+        let due = raft.next_tick(now, wake_at, progress.executed_index);
+        if now < due {
+            self.next_tick = due;
+            return false;
         }
+        raft.append_own(now, OwnEntry::Tick).is_ok()
     }
 }

@@ -264,8 +264,7 @@ impl JoinedNodeCore {
             // Later appends reach the disk only together with this compaction.
             store.wal.compact(position.index);
             store.keep_first_snapshot();
-            // The replicator may have been fed uncommitted operations that the snapshot does not contain.
-            self.replicator.feed.truncated(committed);
+            self.replicator.feed.truncated();
             self.log_retention.size.reset(position.index);
             self.snapshot_builder.reset(builder_state, position.index);
             outputs.push(self.notice(format!(

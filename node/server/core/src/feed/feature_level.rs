@@ -7,7 +7,7 @@ use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEff
 use crate::api::ToReplicator;
 
 impl NodeToReplicatorSender {
-    /// Sends the level if it is known and new. This has to precede each message with a commit index.
+    /// Sends the level if it is known and new. This has to precede each message with operations.
     pub(super) fn send_feature_level(
         &mut self,
         view: ReplicatorSenderContext<'_>,

@@ -176,14 +176,14 @@ impl NodeToReplicatorSender {
         }
         let is_empty = commit == position.log_begins_after();
         let (action, reached) = if commit >= after.index {
-            (ReplicatorStartAction::TruncateTo(commit), commit)
+            (ReplicatorStartAction::ResumeFrom(commit + 1), commit)
         } else if is_empty || view.history.may_begin_later {
             self.base = after;
             (ReplicatorStartAction::BeginAfter(after), after.index)
         } else if lacks_discarded {
             return false;
         } else {
-            (ReplicatorStartAction::TruncateTo(commit), commit)
+            (ReplicatorStartAction::ResumeFrom(commit + 1), commit)
         };
         let new_member_after = if lacks_discarded {
             view.start.operation_index
@@ -195,8 +195,6 @@ impl NodeToReplicatorSender {
         plant!(LaggingExecutorSkips, let new_member_after = target);
         plant!(NewExecutorRepeatsHistory, let new_member_after = OperationIndex(0));
         self.gap = None;
-        // The replicator drops its uncommitted operations, so they confirm no part of the copy.
-        self.progress.last_index = commit;
         self.state = ReplicatorSenderPhase::Copying(HistoryBackfillState::new(
             after.index,
             reached,
@@ -228,25 +226,6 @@ impl NodeToReplicatorSender {
                 "it continues with operations that are copied from other members",
                 steps,
             );
-        }
-    }
-
-    /// Starts the stream over if the replicator has operations that this log has truncated. Usually the next operations replace them, but an
-    /// erasure cannot wait for those.
-    pub(super) fn truncate_for_erasure(
-        &mut self,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) {
-        let is_erasing = self
-            .progress
-            .history
-            .is_some_and(|kept| kept.erasure.erased_through < kept.erasure.last);
-        if is_erasing
-            && self.is_fed()
-            && self.progress.last_index > view.log.replicated_state().operation_index
-        {
-            self.restart_stream("it has uncommitted operations that were replaced", steps);
         }
     }
 

@@ -2,11 +2,8 @@
 //! replicators of leaders have executed according to the log. The replicator continues after the mark. So it never receives a mark above
 //! the commit index that it knows.
 
-use anyhow::bail;
-use raftlog_application::consensus::ReplicaLog;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_replicate_log::ParkedOperationsReport;
 
 use super::parking::ParkedOperationSetSync;
 use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderPhase};
@@ -49,40 +46,17 @@ impl NodeToReplicatorSender {
         if leading.leads != Some(term) || self.progress.leading_term != Some(term) {
             return None;
         }
-        // A mark also records the latest report of parked operations, so that must be the report on which this progress depends.
-        if !self.parking.has_version(self.progress.parking_version) {
-            return None;
-        }
         let executed = self.progress.durable_executed_index;
         plant!(MarkedBeforeExecuted, let executed = self.progress.commit_index);
         Some(executed.min(view.committed()))
     }
 
-    /// Takes a report of the replicator. The error is its violation of the protocol.
-    pub(crate) fn parking_reported(
-        &mut self,
-        report: ParkedOperationsReport,
-        view: ReplicatorSenderContext<'_>,
-    ) -> anyhow::Result<()> {
-        let last = report.set.last();
-        let committed = view.committed();
-        if last > committed {
-            bail!("the replicator has parked operation {last}, but the commit index is {committed}");
-        }
-        self.parking.reported(report);
-        Ok(())
+    /// The executor's epoch, while the replicator was last told that its node leads.
+    pub(crate) fn executor_epoch(&self) -> Option<u64> {
+        self.leading?.leads.map(|_| self.parking.epoch())
     }
 
-    /// The replicator's report of parked operations, if the log does not record it yet.
-    pub(crate) fn unrecorded_parking(&self, log: &ReplicaLog) -> Option<&ParkedOperationsReport> {
-        self.parking.unrecorded(log)
-    }
-
-    pub(crate) fn parking_recorded(&mut self) {
-        self.parking.recorded();
-    }
-
-    /// Tells a replicator that follows no marks which operations it must not execute again, before it learns of their commit. These were
+    /// Tells a replicator that follows no marks which operations it must not execute again, before it gets them. These were
     /// executed before this cluster began.
     pub(super) fn send_executed_by_parent(
         &mut self,
@@ -116,7 +90,7 @@ impl NodeToReplicatorSender {
             return;
         };
         let Some(last) = self.leading else { return };
-        let known = feeding.commit_sent();
+        let known = feeding.sent();
         // A replicator must know all marked operations before it begins to execute.
         let leads = view.executes_in.filter(|&term| {
             view.mark <= known
@@ -124,9 +98,6 @@ impl NodeToReplicatorSender {
         });
         if leads.is_some() && leads != last.leads {
             self.parking.begin_epoch();
-        } else if leads.is_some() && !view.log.state().has_uncommitted_mark() {
-            // Every mark is committed, and with them the last report of parked operations that the log has.
-            self.parking.confirm();
         }
         let now = LeadershipUpdate {
             leads,

@@ -1,7 +1,5 @@
-//! The feed from a node to its own replicator. First it decides where the replicator continues. Then it sends the operations that are on
-//! this node's disk, and how far they are committed: min(commit index, own persisted index), so that no operation is executed that this
-//! node could still lose. Uncommitted operations are sent together with committed operations, never in a separate message: the
-//! replicator cannot execute them yet, and the commit that soon follows would need a second message.
+//! The feed from a node to its own replicator. First it decides where the replicator continues. Then it sends the operations that are
+//! committed and on this node's disk, so that no operation is executed that this node could still lose.
 //!
 //! A replicator that lacks operations which are only in a snapshot gets the state of the newest snapshot, chunk by chunk. The next chunk is
 //! read from disk once the stream has taken the previous chunk. If newer snapshots replace that snapshot meanwhile, the stream starts over.
@@ -272,7 +270,7 @@ impl NodeToReplicatorSender {
             ReplicatorSenderPhase::Opened | ReplicatorSenderPhase::Restoring(_)
         ) {
             self.progress = ReplicatorProgress {
-                last_index: position.last.index,
+                last_index: position.commit.index,
                 commit_index: position.commit.index,
                 executed_index: position.executed.index,
                 durable_executed_index: position.executed.index,
@@ -280,7 +278,7 @@ impl NodeToReplicatorSender {
                 first_index: position.log_begins_after().saturating_add(1),
                 disk_full: false,
                 wake_at: None,
-                parking_version: 0,
+                parking_proposal: 0,
                 last_output: 0,
                 history: None,
                 wanted_snapshot: OperationIndex(0),
@@ -312,7 +310,6 @@ impl NodeToReplicatorSender {
             ReplicatorSenderPhase::Restoring(restoring) => {
                 if let Some(index) = restoring.restored_through(progress.executed_index) {
                     self.state = ReplicatorSenderPhase::Feeding(ReplicatorSendWindow::after(
-                        index,
                         index,
                         restoring.last() + 1,
                     ));
@@ -421,18 +418,14 @@ impl NodeToReplicatorSender {
         matches!(&self.state, ReplicatorSenderPhase::Comparing { position, was_told_to_wait: true } if position.needs_state)
     }
 
-    /// The log was truncated after this operation. Later operations are sent again and replace those that the
-    /// replicator has.
-    pub(super) fn truncated(&mut self, last: OperationIndex) {
+    /// The log was truncated, so entries that were read for a comparison may be outdated. The replicator has none of them.
+    pub(super) fn truncated(&mut self) {
         self.read_back.clear();
-        if let ReplicatorSenderPhase::Feeding(feeding) = &mut self.state {
-            feeding.truncated(last);
-        }
     }
 
     pub(super) fn entries_read(&mut self, entries: Vec<LogEntry>) {
         let is_comparing = matches!(self.state, ReplicatorSenderPhase::Comparing { .. });
-        // Two positions may have to be compared. If the second read displaced the first, both would be read again and again.
+        // The search for a position needs the entries of all its reads.
         if !is_comparing {
             self.read_back.clear();
         }
@@ -448,7 +441,6 @@ impl NodeToReplicatorSender {
         let mut steps = Vec::new();
         self.permit_sealing(view, &mut steps);
         self.switch_to_copy(view, &mut steps);
-        self.truncate_for_erasure(view, &mut steps);
         self.send_executed_by_parent(view, &mut steps);
         if let ReplicatorSenderPhase::Comparing { .. } = self.state {
             self.compare(view, &mut steps);
@@ -482,10 +474,10 @@ impl NodeToReplicatorSender {
         self.commit_sent().is_some_and(|commit| commit < view.committed())
     }
 
-    /// The commit index that was last sent to the replicator, while it is fed.
+    /// The last operation that the replicator has or was sent, while it is fed.
     pub(super) fn commit_sent(&self) -> Option<OperationIndex> {
         match &self.state {
-            ReplicatorSenderPhase::Feeding(feeding) => Some(feeding.commit_sent()),
+            ReplicatorSenderPhase::Feeding(feeding) => Some(feeding.sent()),
             _ => None,
         }
     }

@@ -1,9 +1,7 @@
-//! The exchange of the parked set between the log and a replicator that executes only while its node leads. The replicator gets the
-//! committed set. While the node leads, the replicator reports the set that it has arrived at, and the next progress mark records the
-//! difference.
+//! Sends the committed parked set to a replicator that executes only while its node leads.
 //!
-//! The replicator starts each **epoch** from the committed set, so an epoch begins only when no mark is uncommitted, and reports of earlier
-//! epochs do not count.
+//! The executor starts each **epoch** from that set, so an epoch begins only when no mark is uncommitted. It then
+//! [proposes](raftlog_replicate_log::proposal) the sets that it arrives at.
 
 use std::sync::Arc;
 
@@ -11,18 +9,12 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::OperationIndex;
 use raftlog_raft::log::RaftLogState as _;
-use raftlog_replicate_log::{CommittedParkedOperations, ParkedOperationsReport};
+use raftlog_replicate_log::CommittedParkedOperations;
 
 /// The exchange on one stream.
 #[derive(Debug, Default)]
 pub(super) struct ParkedOperationSetSync {
     epoch: u64,
-    /// The latest report of this epoch.
-    report: Option<ParkedOperationsReport>,
-    /// The version of the last report of this epoch that the log has.
-    recorded: u64,
-    /// The version of the last report of this epoch that is committed.
-    confirmed: u64,
     /// The last message to the replicator. Before the first, the replicator assumes the default.
     sent: ParkedOperationSetVersion,
 }
@@ -33,7 +25,6 @@ struct ParkedOperationSetVersion {
     /// The revision of the committed parked set; `None` below feature level 3.
     revision: Option<u64>,
     epoch: u64,
-    confirmed: u64,
     /// The set was truncated after this operation, because the replicator did not know that later operations are committed.
     truncated_at: Option<OperationIndex>,
 }
@@ -50,44 +41,18 @@ impl ParkedOperationSetSync {
             || !log.state().has_uncommitted_mark() && log.replicated_state().parked.last() <= known
     }
 
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
     pub(super) fn begin_epoch(&mut self) {
-        self.report = None;
-        self.recorded = 0;
-        self.confirmed = 0;
         self.epoch += 1;
-    }
-
-    pub(super) fn reported(&mut self, report: ParkedOperationsReport) {
-        if report.epoch == self.epoch {
-            self.report = Some(report);
-        }
-    }
-
-    /// Whether the latest report has that version. The replicator's progress names the version of the report that it depends on.
-    pub(super) fn has_version(&self, version: u64) -> bool {
-        self.report.as_ref().map_or(0, |report| report.version) == version
-    }
-
-    /// The report that the log does not have yet, if it can have it.
-    pub(super) fn unrecorded(&self, log: &ReplicaLog) -> Option<&ParkedOperationsReport> {
-        let report = self.report.as_ref();
-        report.filter(|report| report.version > self.recorded && log.replicated_state().has_attributes())
-    }
-
-    /// The log has the latest report.
-    pub(super) fn recorded(&mut self) {
-        self.recorded = self.report.as_ref().map_or(0, |report| report.version);
-    }
-
-    /// The node still leads in this epoch, and its last mark is committed.
-    pub(super) fn confirm(&mut self) {
-        self.confirmed = self.recorded;
     }
 
     /// Whether the replicator lacks anything that [`ParkedOperationSetSync::next_message`] would tell it.
     pub(super) fn has_update(&self, log: &ReplicaLog, known: OperationIndex) -> bool {
         let sent = self.sent;
-        (sent.revision, sent.epoch, sent.confirmed) != (revision(log), self.epoch, self.confirmed)
+        (sent.revision, sent.epoch) != (revision(log), self.epoch)
             || sent.truncated_at.is_some_and(|at| at < known)
     }
 
@@ -104,17 +69,11 @@ impl ParkedOperationSetSync {
             known
         });
         let epoch = self.epoch;
-        let confirmed = self.confirmed;
         self.sent = ParkedOperationSetVersion {
             revision,
             epoch,
-            confirmed,
             truncated_at,
         };
-        CommittedParkedOperations {
-            set,
-            epoch,
-            confirmed,
-        }
+        CommittedParkedOperations { set, epoch }
     }
 }

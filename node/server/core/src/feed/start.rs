@@ -3,7 +3,6 @@
 use raftlog_application::entry::LogEntry;
 use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_model::lineage::RecoverySourceCluster;
-use raftlog_planted::plant;
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_replicate_log::LogOperation;
 
@@ -141,13 +140,6 @@ impl NodeToReplicatorSender {
         steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         let commit = view.committed();
-        let feeding = |agreed| {
-            ReplicatorSenderPhase::Feeding(ReplicatorSendWindow::after(
-                agreed,
-                commit,
-                entry_to_feed(agreed, view, &self.read_back),
-            ))
-        };
         self.gap = None;
         self.state = match (action, view.snapshot) {
             (ReplicatorStartAction::WaitUntil(_), _) => ReplicatorSenderPhase::Comparing {
@@ -171,8 +163,10 @@ impl NodeToReplicatorSender {
             (ReplicatorStartAction::BeginAfter(_), _) => {
                 unreachable!("only a copy begins without a snapshot")
             }
-            (ReplicatorStartAction::TruncateTo(index), _) => feeding(index),
-            (ReplicatorStartAction::ResumeFrom(next), _) => feeding(next - 1),
+            (ReplicatorStartAction::ResumeFrom(next), _) => {
+                let from = entry_to_feed(next - 1, view, &self.read_back);
+                ReplicatorSenderPhase::Feeding(ReplicatorSendWindow::after(next - 1, from))
+            }
         };
         if matches!(action, ReplicatorStartAction::Restore(_)) && !snapshot_follows {
             self.restores_at = None;
@@ -198,7 +192,7 @@ fn find_start(
     view: ReplicatorSenderContext<'_>,
     read_back: &ReplicatorSenderWalBuffer,
 ) -> Result<ReplicatorStartAction, ReplicatorResumeBlocker> {
-    let ReplicatorPosition { last, commit, .. } = *position;
+    let commit = position.commit;
     if position.needs_state {
         return match view.snapshot {
             // This member is new, and its replicator has kept its data. The leader will send it a snapshot first.
@@ -213,35 +207,22 @@ fn find_start(
             _ => restore(view),
         };
     }
-    let replace_log = || {
-        if keeps_history && commit.index > position.log_begins_after() {
-            return Err(ReplicatorResumeBlocker::Gap);
-        }
-        restore(view)
-    };
-    if last.index <= view.last_persisted() {
-        match compare_position(last, view, read_back) {
-            LogPositionMatch::Equal => return Ok(ReplicatorStartAction::ResumeFrom(last.index + 1)),
-            LogPositionMatch::Compacted => return replace_log(),
-            LogPositionMatch::Unread(index) => return Err(ReplicatorResumeBlocker::Unread(index)),
-            LogPositionMatch::Different => {}
-        }
-    }
     if commit.index > view.last_persisted() {
-        plant! { CutBelowCommit, return Ok(ReplicatorStartAction::TruncateTo(view.last_persisted())) }
         return Ok(ReplicatorStartAction::WaitUntil(commit.index));
     }
     match compare_position(commit, view, read_back) {
-        LogPositionMatch::Equal => return Ok(ReplicatorStartAction::TruncateTo(commit.index)),
-        LogPositionMatch::Compacted => return replace_log(),
-        LogPositionMatch::Unread(index) => return Err(ReplicatorResumeBlocker::Unread(index)),
-        LogPositionMatch::Different => {}
+        LogPositionMatch::Equal => Ok(ReplicatorStartAction::ResumeFrom(commit.index + 1)),
+        LogPositionMatch::Compacted if keeps_history && commit.index > position.log_begins_after() => {
+            Err(ReplicatorResumeBlocker::Gap)
+        }
+        LogPositionMatch::Compacted => restore(view),
+        LogPositionMatch::Unread(index) => Err(ReplicatorResumeBlocker::Unread(index)),
+        LogPositionMatch::Different if commit.index <= view.committed() => {
+            Err(ReplicatorResumeBlocker::Diverged(commit))
+        }
+        // This node's log has another, uncommitted entry there, which the leader will replace.
+        LogPositionMatch::Different => Ok(ReplicatorStartAction::WaitUntil(commit.index)),
     }
-    if commit.index <= view.committed() {
-        return Err(ReplicatorResumeBlocker::Diverged(commit));
-    }
-    // This node's log has another, uncommitted entry there, which the leader will replace.
-    Ok(ReplicatorStartAction::WaitUntil(commit.index))
 }
 
 fn restore(view: ReplicatorSenderContext<'_>) -> Result<ReplicatorStartAction, ReplicatorResumeBlocker> {

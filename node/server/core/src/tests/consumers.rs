@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
-use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
-use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
+use raftlog_replicate_log::ConsumerCheckpoint;
+use raftlog_replicate_log::proposal::ProposedChange;
 use raftlog_time::UnixMicros;
 
-use super::node::{TestNode, config, empty_disk};
+use super::epoch_message::EpochMessage::{self, Begin, Committed, Full, Load, LogTime};
+use super::node::{TestNode, config, empty_disk, proposed};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use super::saved_snapshot::{member, random, start_restored};
 use crate::{
@@ -31,21 +32,23 @@ pub(super) fn replace_group(name: &str, values: u8) -> Arc<ReplicatedKvTableDelt
 }
 
 pub(super) fn checkpoint(epoch: u64, changes: Arc<ReplicatedKvTableDelta>) -> FromReplicator {
-    FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
+    proposed(
         epoch,
-        changes,
-        is_last: false,
-        expiry: None,
-    })
+        ProposedChange::Checkpoint(ConsumerCheckpoint {
+            changes,
+            is_last: false,
+        }),
+    )
 }
 
 pub(super) fn last_checkpoint(epoch: u64, changes: Arc<ReplicatedKvTableDelta>) -> FromReplicator {
-    FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
+    proposed(
         epoch,
-        changes,
-        is_last: true,
-        expiry: None,
-    })
+        ProposedChange::Checkpoint(ConsumerCheckpoint {
+            changes,
+            is_last: true,
+        }),
+    )
 }
 
 pub(super) fn received(message: FromReplicator) -> NodeInput {
@@ -59,8 +62,8 @@ pub(super) fn groups(node: &TestNode) -> Vec<String> {
 
 /// Shows messages without the values of the table.
 #[track_caller]
-pub(super) fn assert_controls(told: &[ConsumersControl], expected: &[ConsumersControl]) {
-    let short = |control: &ConsumersControl| match control {
+pub(super) fn assert_controls(told: &[EpochMessage], expected: &[EpochMessage]) {
+    let short = |control: &EpochMessage| match control {
         Load(part) => format!("Load of {} groups", part.0.len()),
         other => format!("{other:?}"),
     };
@@ -80,12 +83,12 @@ fn every_bytes(bytes: u64) -> SnapshotPolicy {
 
 impl NodeReplicatorFixture {
     /// The messages about consumers that the node has sent since the last call.
-    fn sent_controls_with_times(&mut self) -> Vec<ConsumersControl> {
+    fn sent_controls_with_times(&mut self) -> Vec<EpochMessage> {
         self.settle();
         std::mem::take(&mut self.replicator.consumers)
     }
 
-    pub(super) fn sent_controls(&mut self) -> Vec<ConsumersControl> {
+    pub(super) fn sent_controls(&mut self) -> Vec<EpochMessage> {
         let mut told = self.sent_controls_with_times();
         told.retain(|control| !matches!(control, LogTime(..)));
         told
@@ -101,7 +104,7 @@ impl NodeReplicatorFixture {
         pod
     }
 
-    pub(super) fn checkpoint(&mut self, epoch: u64, name: &str, values: u8) -> Vec<ConsumersControl> {
+    pub(super) fn checkpoint(&mut self, epoch: u64, name: &str, values: u8) -> Vec<EpochMessage> {
         self.send(checkpoint(epoch, replace_group(name, values)));
         self.sent_controls()
     }

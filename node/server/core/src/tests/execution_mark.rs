@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::parked::{ParkedOperationSet, ParkedOperationState};
-use raftlog_replicate_log::ParkedOperationsReport;
+use raftlog_replicate_log::proposal::{ProposedChange, ReplicatorProposal};
 
-use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, proposal};
+use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, last_answer, proposal};
 use crate::{
     FromReplicator, NodeInput, ProposalBatch, ReplicatorProgress, ReplicatorStreamEvent, ToReplicator,
 };
@@ -115,10 +115,10 @@ fn no_marks_where_every_replicator_executes() {
     assert_eq!(mark(&node), 0);
 }
 
-/// The committed sets since the last call, each with its epoch and confirmed version.
-fn parking_messages(node: &mut TestNode) -> Vec<(usize, u64, u64)> {
+/// The committed sets since the last call, each with its epoch.
+fn parking_messages(node: &mut TestNode) -> Vec<(usize, u64)> {
     let parking = |message: ToReplicator| match message {
-        ToReplicator::Parking(it) => Some((it.set?.parked_count(), it.epoch, it.confirmed)),
+        ToReplicator::Parking(it) => Some((it.set?.parked_count(), it.epoch)),
         _ => None,
     };
     let messages = std::mem::take(&mut node.to_replicator);
@@ -129,43 +129,49 @@ fn parking_messages(node: &mut TestNode) -> Vec<(usize, u64, u64)> {
 fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
     let mut node = node_with_replicator(TestExecutionMode::Leader);
     let term = node.status().term;
-    assert_eq!(parking_messages(&mut node), [(0, 1, 0)]);
-    let report = |node: &mut TestNode, (epoch, version), state| {
+    assert_eq!(parking_messages(&mut node), [(0, 1)]);
+    let report = |node: &mut TestNode, (epoch, number), state| {
         let mut set = ParkedOperationSet::default();
         set.set(OperationIndex(2), Some(state));
         let progress = ReplicatorProgress {
-            parking_version: version,
+            parking_proposal: number,
             ..executed_through(3, Some(term.0))
         };
         let before = entries(node);
         node.replicator_message(FromReplicator::Progress(progress));
         node.run(Duration::from_secs(1));
         assert_eq!(entries(node), before, "a mark waits for its set");
-        let set = set.into();
-        node.replicator_message(FromReplicator::Parking(ParkedOperationsReport {
-            set,
+        let change = ProposedChange::Parked(set.into());
+        node.replicator_message(FromReplicator::Proposal(ReplicatorProposal {
             epoch,
-            version,
+            number,
+            change,
         }));
         node.run(Duration::from_secs(1));
-        (entries(node) - before, mark(node), parking_messages(node).pop())
+        let answered = last_answer(node).map(|answer| answer.id.number);
+        (
+            entries(node) - before,
+            mark(node),
+            answered,
+            parking_messages(node).pop(),
+        )
     };
     assert_eq!(
         report(&mut node, (0, 1), ParkedOperationState::GivenUp),
-        (0, 0, None),
+        (0, 0, None, None),
         "an earlier epoch"
     );
     assert_eq!(
         report(&mut node, (1, 2), ParkedOperationState::GivenUp),
-        (1, 3, Some((1, 1, 2)))
+        (1, 3, Some(2), Some((1, 1)))
     );
     assert_eq!(
         report(&mut node, (1, 3), ParkedOperationState::GivenUp),
-        (0, 3, Some((1, 1, 3)))
+        (0, 3, Some(3), None)
     );
     assert_eq!(
         report(&mut node, (1, 4), ParkedOperationState::Dropped),
-        (1, 3, Some((0, 1, 4)))
+        (1, 3, Some(4), Some((0, 1)))
     );
 }
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ExecutorStatus, ExpiryObstacleKind};
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRules};
-use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl, RetainedHistory};
+use raftlog_replicate_log::proposal::{ProposalOutcome, ProposedChange};
+use raftlog_replicate_log::{ConsumersControl, RetainedHistory};
 use raftlog_time::UnixMicros;
 
 use super::consumers::{checkpoint, groups, replace_group};
-use super::node::{config, empty_disk, executed_through};
+use super::node::{config, empty_disk, executed_through, last_answer, proposed};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::FeatureObstacle;
 use crate::{
@@ -71,15 +72,13 @@ fn propose(pod: &mut NodeReplicatorFixture) -> bool {
 
 fn propose_record(pod: &mut NodeReplicatorFixture, record: ExpiryRecord) -> bool {
     let before = pod.status().commit_index;
-    let expiry = Some(Arc::new(record));
-    pod.send(FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
-        epoch: 1,
-        changes: Arc::default(),
-        is_last: false,
-        expiry,
-    }));
+    pod.node
+        .replicator_message(proposed(1, ProposedChange::Cutoffs(Arc::new(record))));
     pod.node.run(5 * SECOND);
-    pod.status().commit_index > before
+    let is_appended = pod.status().commit_index > before;
+    let outcome = last_answer(&pod.node).unwrap().outcome;
+    assert_eq!(outcome == ProposalOutcome::Committed, is_appended, "{outcome:?}");
+    is_appended
 }
 
 fn obstacle(pod: &NodeReplicatorFixture) -> ExpiryObstacleKind {

@@ -141,7 +141,7 @@ impl FollowerFixture {
     /// The commit indexes that the replicator received since the last call.
     pub(super) fn reported_commits(&mut self) -> Vec<u64> {
         let commit = |message| match message {
-            ToReplicator::Feed { commit, .. } => Some(commit.0),
+            ToReplicator::Feed(operations) => operations.ends().map(|[_, (_, last)]| last.0),
             _ => None,
         };
         let messages = std::mem::take(&mut self.node.to_replicator);

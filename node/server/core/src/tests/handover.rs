@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use raftlog_application::consensus::ReplicaMessageBody;
 use raftlog_model::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
-use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, End, Handover, Load, LogTime};
 
 use super::consumers::{assert_controls, checkpoint, groups, last_checkpoint, received, replace_group};
+use super::epoch_message::EpochMessage::{self, Begin, Committed, End, Handover, Load, LogTime};
 use super::node::{TestExecutionMode, config};
 use super::pair::{LeaderLearnerFixture, compact, pair_config, raft, take_snapshot};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::{
     FromReplicator, HANDOVER_WAIT_MAX, MemberChangeStep, MembershipChange, NodeConfig, NodeInput, NodeRole,
-    ReplicatorStreamEvent, ToReplicator,
+    ReplicatorStreamEvent,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -22,26 +22,20 @@ const MOMENT: Duration = Duration::from_millis(25);
 
 impl LeaderLearnerFixture {
     /// The messages about consumers that the leader has sent since the last call, once this time has passed. Times are left out.
-    fn sent_controls(&mut self, span: Duration) -> Vec<ConsumersControl> {
+    fn sent_controls(&mut self, span: Duration) -> Vec<EpochMessage> {
         self.run(span);
         let controls = self
             .leader
             .to_replicator
             .drain(..)
-            .filter_map(|message| match message {
-                ToReplicator::Consumers(control)
-                    if !matches!(control, LogTime(..) | ConsumersControl::ReviewExpiry(_)) =>
-                {
-                    Some(control)
-                }
-                _ => None,
-            });
+            .filter_map(EpochMessage::of)
+            .filter(|message| !matches!(message, LogTime(..)));
         controls.collect()
     }
 
     /// Like [`Self::sent_controls`], up to the end of the epoch. A successor without a replicator transfers leadership back, which begins
     /// another.
-    fn sent_controls_in_epoch(&mut self, span: Duration) -> Vec<ConsumersControl> {
+    fn sent_controls_in_epoch(&mut self, span: Duration) -> Vec<EpochMessage> {
         let told = self.sent_controls(span);
         let mut epochs = told.split_inclusive(|control| *control == End);
         epochs.next().unwrap_or_default().to_vec()
@@ -85,7 +79,7 @@ impl LeaderLearnerFixture {
         self.sent_controls(2 * SECOND);
     }
 
-    fn transfer(&mut self, target: u32) -> Vec<ConsumersControl> {
+    fn transfer(&mut self, target: u32) -> Vec<EpochMessage> {
         let target = Some(target);
         self.leader
             .handle(NodeInput::TransferLeadership { id: 2_000, target });
@@ -108,7 +102,7 @@ impl LeaderLearnerFixture {
 
 impl NodeReplicatorFixture {
     /// Does what the runtime does at a signal.
-    fn prepare_shutdown(&mut self) -> Vec<ConsumersControl> {
+    fn prepare_shutdown(&mut self) -> Vec<EpochMessage> {
         self.node.handle(NodeInput::Stopping);
         self.node.handle(NodeInput::TransferLeadership {
             id: 2_000,
@@ -120,7 +114,7 @@ impl NodeReplicatorFixture {
 }
 
 /// The message that loads the groups `a` and `b`.
-fn load_of_both() -> ConsumersControl {
+fn load_of_both() -> EpochMessage {
     let mut table = ReplicatedKvTable::default();
     table.apply(&replace_group("a", 1));
     table.apply(&replace_group("b", 1));

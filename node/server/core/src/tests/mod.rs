@@ -3,6 +3,7 @@
 mod catching_up;
 mod compaction;
 mod consumers;
+mod epoch_message;
 mod execution_mark;
 mod expiry;
 mod feature_level;

@@ -9,6 +9,7 @@ use raftlog_application::entry::PlainOperation;
 use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_model::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_model::member::RaftMember;
+use raftlog_replicate_log::proposal::{ProposalAnswer, ProposedChange, ReplicatorProposal};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend as _, StorageOpenError};
 use raftlog_time::MonotonicTime;
@@ -245,7 +246,6 @@ fn empty_position(on_leader: bool) -> ReplicatorPosition {
         cluster_id: None,
         member_id: None,
         first_index: OperationIndex(0),
-        last: OperationPosition::default(),
         commit: OperationPosition::default(),
         executed: OperationPosition::default(),
         needs_state: false,
@@ -270,7 +270,7 @@ pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Replica
         first_index: OperationIndex(0),
         disk_full: false,
         wake_at: None,
-        parking_version: 0,
+        parking_proposal: 0,
         last_output: 0,
         wanted_snapshot: OperationIndex(0),
     }
@@ -283,4 +283,21 @@ pub(super) fn corrupt_end_of_log(disk: &mut MemoryDisk) {
     let content = disk.content(log).unwrap();
     let last = content.chunks(512).rposition(|sector| sector[0] != 0).unwrap();
     assert!(disk.corrupt_byte(log, last * 512 + 40));
+}
+
+/// The first proposal of an epoch. The node does not mind if later ones have the same number.
+pub(super) fn proposed(epoch: u64, change: ProposedChange) -> FromReplicator {
+    FromReplicator::Proposal(ReplicatorProposal {
+        epoch,
+        number: 1,
+        change,
+    })
+}
+
+/// The last answer that the node has sent to its replicator.
+pub(super) fn last_answer(node: &TestNode) -> Option<ProposalAnswer> {
+    node.to_replicator.iter().rev().find_map(|message| match message {
+        ToReplicator::Answer(answer) => Some(**answer),
+        _ => None,
+    })
 }

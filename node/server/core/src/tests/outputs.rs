@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutorStatus, StateMachineOutput};
 use raftlog_replicate_log::StateMachineOutputBatch;
+use raftlog_replicate_log::proposal::ProposedChange;
 
-use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through, proposal};
+use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through, proposal, proposed};
 use super::pair::{LeaderLearnerFixture, raft};
 use crate::{
     FromReplicator, MemberChangeStep, MembershipChange, NodeConfig, NodeInput, ProposalBatch,
@@ -34,16 +35,14 @@ fn respond(node: &mut TestNode, after: u64, count: usize) {
         data: "output".into(),
         ..StateMachineOutput::default()
     };
-    node.replicator_message(FromReplicator::Outputs(StateMachineOutputBatch::new(
-        after,
-        vec![output; count],
-    )));
+    let change = ProposedChange::Outputs(StateMachineOutputBatch::new(after, vec![output; count]));
+    node.replicator_message(proposed(node.status().term.0, change));
 }
 
 /// The numbers in the requests since the last call.
 fn requests(node: &mut TestNode) -> Vec<u64> {
     let requests = node.to_replicator.drain(..).filter_map(|message| match message {
-        ToReplicator::OutputsWanted { after } => Some(after),
+        ToReplicator::OutputsWanted { after, .. } => Some(after),
         _ => None,
     });
     requests.collect()

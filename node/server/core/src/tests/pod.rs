@@ -6,12 +6,11 @@ use raftlog_application::entry::PlainOperation;
 use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::submission::{ClientSessionSequence, running_hash};
-use raftlog_replicate_log::{
-    ConsumersControl, CopiedOperations, LogOperation, RetainedHistory, RetentionCap,
-};
+use raftlog_replicate_log::{CopiedOperations, LogOperation, RetainedHistory, RetentionCap};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DataFileName, StorageOpenError};
 
+use super::epoch_message::EpochMessage;
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
     CommittedProposal, ExecutorSnapshotDescriptor, FromReplicator, HistoryCopyRequest, NodeConfig,
@@ -60,7 +59,7 @@ pub(super) struct MockReplicator {
     /// Why the node has closed streams.
     pub(super) closed: Vec<String>,
     /// The messages about consumers that the node has sent.
-    pub(super) consumers: Vec<ConsumersControl>,
+    pub(super) consumers: Vec<EpochMessage>,
 }
 
 impl MockReplicator {
@@ -91,12 +90,7 @@ impl MockReplicator {
             } else {
                 OperationIndex(0)
             },
-            last: self.last,
-            commit: if self.awaits_snapshot {
-                self.last
-            } else {
-                self.executed
-            },
+            commit: self.last,
             executed: self.executed,
             needs_state: self.needs_state,
             on_leader: false,
@@ -192,7 +186,7 @@ impl MockReplicator {
                 }
                 Vec::new()
             }
-            ToReplicator::Feed { operations, .. } => {
+            ToReplicator::Feed(operations) => {
                 for operation in operations.unpack() {
                     self.append(&operation);
                 }
@@ -208,11 +202,8 @@ impl MockReplicator {
                 self.kept = index.0;
                 Vec::new()
             }
-            ToReplicator::Consumers(control) => {
-                // The keys of test tables count as a use of level 6, so that reviews begin.
-                if !matches!(control, ConsumersControl::ReviewExpiry(_)) {
-                    self.consumers.push(control);
-                }
+            ToReplicator::Consumers(_) | ToReplicator::Answer(_) => {
+                self.consumers.extend(EpochMessage::of(message));
                 Vec::new()
             }
             ToReplicator::SealHistory { .. } => {

@@ -5,15 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
 use raftlog_model::submission::SubmissionOperations;
-use raftlog_replicate_log::ConsumersControl;
+use raftlog_replicate_log::proposal::{AppendRejection, ProposalOutcome, ProposedChange};
 use raftlog_replicate_log::schedule::ScheduleFiring;
 use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_time::UnixMicros;
 
 use super::expiry::leader_with_a_rule;
-use super::node::{config, empty_disk};
+use super::node::{config, empty_disk, last_answer, proposed};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
-use crate::{FromReplicator, NodeInput, ToReplicator};
+use crate::{FromReplicator, NodeInput};
 
 fn firing(name: &str, due_micros: u64) -> ScheduleFiring {
     let operation = |subject: &str| {
@@ -30,27 +30,21 @@ fn firing(name: &str, due_micros: u64) -> ScheduleFiring {
     }
 }
 
-/// Sends a batch through its encoding. Returns the settled firings and the end of the log, if the node responds.
+/// Sends a batch through its encoding. Returns the outcome and the end of the log, if the node responds.
 fn send_batch(
     pod: &mut NodeReplicatorFixture,
     epoch: u64,
     firings: Vec<ScheduleFiring>,
-) -> Option<(usize, u64)> {
-    let message = FromReplicator::Schedules(DueScheduleBatch {
-        epoch,
+) -> Option<(ProposalOutcome, u64)> {
+    let batch = DueScheduleBatch {
         firings,
         ..DueScheduleBatch::default()
-    });
-    pod.send(FromReplicator::decode(message.encode()).unwrap());
+    };
+    let message = proposed(epoch, ProposedChange::Firings(batch));
+    pod.node.to_replicator.clear();
     pod.node
-        .to_replicator
-        .drain(..)
-        .find_map(|message| match message {
-            ToReplicator::Consumers(ConsumersControl::SchedulesSettled(outcome)) => {
-                Some((outcome.settled, outcome.last_index.0))
-            }
-            _ => None,
-        })
+        .replicator_message(FromReplicator::decode(message.encode()).unwrap());
+    last_answer(&pod.node).map(|answer| (answer.outcome, answer.log_end.index.0))
 }
 
 #[test]
@@ -64,7 +58,10 @@ fn batch_passes_a_changed_schedule_and_ends_at_an_early_one() {
         firing("d", 0),
     ];
     assert_eq!(send_batch(&mut pod, 0, firings.clone()), None);
-    assert_eq!(send_batch(&mut pod, 1, firings), Some((3, 4)));
+    assert_eq!(
+        send_batch(&mut pod, 1, firings),
+        Some((ProposalOutcome::PartlyCommitted(3, AppendRejection::Early), 4))
+    );
     let counts = pod.status().firings;
     assert_eq!((counts.fired, counts.retried_batches), (2, 1));
 }

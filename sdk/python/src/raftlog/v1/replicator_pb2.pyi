@@ -26,6 +26,59 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _Proposer:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ProposerEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Proposer.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    PROPOSER_UNSPECIFIED: _Proposer.ValueType  # 0
+    PROPOSER_CONSUMERS: _Proposer.ValueType  # 1
+    """Checkpoints and cutoffs."""
+    PROPOSER_SCHEDULES: _Proposer.ValueType  # 2
+    PROPOSER_STATE_MACHINE: _Proposer.ValueType  # 3
+    PROPOSER_EXECUTOR: _Proposer.ValueType  # 4
+
+class Proposer(_Proposer, metaclass=_ProposerEnumTypeWrapper):
+    """The parts of a replicator that propose changes."""
+
+PROPOSER_UNSPECIFIED: Proposer.ValueType  # 0
+PROPOSER_CONSUMERS: Proposer.ValueType  # 1
+"""Checkpoints and cutoffs."""
+PROPOSER_SCHEDULES: Proposer.ValueType  # 2
+PROPOSER_STATE_MACHINE: Proposer.ValueType  # 3
+PROPOSER_EXECUTOR: Proposer.ValueType  # 4
+Global___Proposer: _TypeAlias = Proposer  # noqa: Y015
+
+class _AppendRejection:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _AppendRejectionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_AppendRejection.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    APPEND_REJECTION_UNSPECIFIED: _AppendRejection.ValueType  # 0
+    APPEND_REJECTION_BLOCKED: _AppendRejection.ValueType  # 1
+    """The leader has paused, or lacks space."""
+    APPEND_REJECTION_EARLY: _AppendRejection.ValueType  # 2
+    """The time of the log is before the due time."""
+    APPEND_REJECTION_SUPERSEDED: _AppendRejection.ValueType  # 3
+    """A later operation has made the change needless."""
+    APPEND_REJECTION_OUTDATED: _AppendRejection.ValueType  # 4
+    """The precondition of the change no longer holds."""
+
+class AppendRejection(_AppendRejection, metaclass=_AppendRejectionEnumTypeWrapper): ...
+
+APPEND_REJECTION_UNSPECIFIED: AppendRejection.ValueType  # 0
+APPEND_REJECTION_BLOCKED: AppendRejection.ValueType  # 1
+"""The leader has paused, or lacks space."""
+APPEND_REJECTION_EARLY: AppendRejection.ValueType  # 2
+"""The time of the log is before the due time."""
+APPEND_REJECTION_SUPERSEDED: AppendRejection.ValueType  # 3
+"""A later operation has made the change needless."""
+APPEND_REJECTION_OUTDATED: AppendRejection.ValueType  # 4
+"""The precondition of the change no longer holds."""
+Global___AppendRejection: _TypeAlias = AppendRejection  # noqa: Y015
+
 class _ScheduleWalkObstacle:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -897,11 +950,12 @@ class ReplicateLogRequest(_message.Message):
     CUTOFFS_FIELD_NUMBER: _builtins.int
     FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     STATE_SNAPSHOT_FIELD_NUMBER: _builtins.int
+    ANSWER_FIELD_NUMBER: _builtins.int
     cutoffs: _builtins.bytes
     """Committed cutoffs, encoded like HistoryPart.cutoffs. While a disk is full, they come ahead of their $expire operation."""
     feature_level: _builtins.int
-    """The cluster's feature level, which archivers have to support. No operation that the replicator knows to be committed has a higher
-    level. It precedes the commit index of any operation that follows a raise, and does not hold for copied operations that follow it.
+    """The cluster's feature level, which archivers have to support. No operation of the replicator has a higher
+    level. It precedes any operation that follows a raise, and does not hold for copied operations that follow it.
     """
     state_snapshot: _builtins.int
     """The last operation of the node's newest snapshot, if a state machine can restart from that; otherwise 0."""
@@ -935,6 +989,8 @@ class ReplicateLogRequest(_message.Message):
     def seal_history(self) -> Global___SealHistory: ...
     @_builtins.property
     def copied(self) -> Global___CopiedOperations: ...
+    @_builtins.property
+    def answer(self) -> Global___ProposalAnswer: ...
     def __init__(
         self,
         *,
@@ -956,12 +1012,13 @@ class ReplicateLogRequest(_message.Message):
         cutoffs: _builtins.bytes = ...,
         feature_level: _builtins.int = ...,
         state_snapshot: _builtins.int = ...,
+        answer: Global___ProposalAnswer | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feature_level", b"feature_level", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "state_snapshot", b"state_snapshot", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feature_level", b"feature_level", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "state_snapshot", b"state_snapshot", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feature_level", b"feature_level", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "state_snapshot", b"state_snapshot", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feature_level", b"feature_level", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "state_snapshot", b"state_snapshot", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied", "cutoffs", "feature_level", "state_snapshot"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied", "cutoffs", "feature_level", "state_snapshot", "answer"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
@@ -1039,7 +1096,6 @@ class Start(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     RESUME_FROM_FIELD_NUMBER: _builtins.int
-    CUT_TO_FIELD_NUMBER: _builtins.int
     WAIT_UNTIL_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
     BEGIN_AFTER_FIELD_NUMBER: _builtins.int
@@ -1049,8 +1105,6 @@ class Start(_message.Message):
     NEW_MEMBER_AFTER_FIELD_NUMBER: _builtins.int
     resume_from: _builtins.int
     """The next operation that the node will send. The replicator's log matches up to the operation before it."""
-    cut_to: _builtins.int
-    """Drop all operations after this index, which is never below the replicator's commit index. The node continues with the next operation."""
     wait_until: _builtins.int
     """The node has fewer operations than the replicator has committed. It sends nothing until it has caught up to this index."""
     commit_index: _builtins.int
@@ -1077,7 +1131,6 @@ class Start(_message.Message):
         self,
         *,
         resume_from: _builtins.int = ...,
-        cut_to: _builtins.int = ...,
         wait_until: _builtins.int = ...,
         restore: Global___Snapshot | None = ...,
         begin_after: Global___Place | None = ...,
@@ -1086,11 +1139,11 @@ class Start(_message.Message):
         snapshot_follows: _builtins.bool = ...,
         new_member_after: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "begin_after", b"begin_after", "cut_to", b"cut_to", "restore", b"restore", "resume_from", b"resume_from", "wait_until", b"wait_until"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "begin_after", b"begin_after", "restore", b"restore", "resume_from", b"resume_from", "wait_until", b"wait_until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "attributes_from", b"attributes_from", "begin_after", b"begin_after", "commit_index", b"commit_index", "cut_to", b"cut_to", "new_member_after", b"new_member_after", "restore", b"restore", "resume_from", b"resume_from", "snapshot_follows", b"snapshot_follows", "wait_until", b"wait_until"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "attributes_from", b"attributes_from", "begin_after", b"begin_after", "commit_index", b"commit_index", "new_member_after", b"new_member_after", "restore", b"restore", "resume_from", b"resume_from", "snapshot_follows", b"snapshot_follows", "wait_until", b"wait_until"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["resume_from", "cut_to", "wait_until", "restore", "begin_after"]  # noqa: Y015
+    _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["resume_from", "wait_until", "restore", "begin_after"]  # noqa: Y015
     _WhichOneofArgType_action: _TypeAlias = _typing.Literal["action", b"action"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_action) -> _WhichOneofReturnType_action | None: ...
 
@@ -1098,13 +1151,12 @@ Global___Start: _TypeAlias = Start  # noqa: Y015
 
 @_typing.final
 class PackedFeed(_message.Message):
-    """Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index."""
+    """The next committed operations that are on the node's disk."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     ENTRIES_FIELD_NUMBER: _builtins.int
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
-    COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     TRACES_FIELD_NUMBER: _builtins.int
     RESTORED_THROUGH_FIELD_NUMBER: _builtins.int
     entries: _builtins.bytes
@@ -1113,10 +1165,6 @@ class PackedFeed(_message.Message):
     """
     first_index: _builtins.int
     """The first operation that is fed. The replicator already has earlier operations of the first entry."""
-    commit_index: _builtins.int
-    """The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
-    stream.
-    """
     restored_through: _builtins.int
     """A restore has written the operations up to this index. Entries cannot mark tombstones, so there their content does."""
     @_builtins.property
@@ -1128,13 +1176,12 @@ class PackedFeed(_message.Message):
         *,
         entries: _builtins.bytes = ...,
         first_index: _builtins.int = ...,
-        commit_index: _builtins.int = ...,
         traces: _abc.Iterable[_trace_pb2.OperationTrace] | None = ...,
         restored_through: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "entries", b"entries", "first_index", b"first_index", "restored_through", b"restored_through", "traces", b"traces"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "first_index", b"first_index", "restored_through", b"restored_through", "traces", b"traces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1331,7 +1378,7 @@ class Leading(_message.Message):
     """Whether the node leads, and how far the replicators of leaders have executed. Sent only to a replicator that executes on the leader
     (Position.on_leader), after Start and again after each change. Until then the replicator assumes that its node does not lead.
 
-    Other replicators get it only in a restored cluster, without leads, before any commit of a restored operation, also before Start: the
+    Other replicators get it only in a restored cluster, without leads, before any restored operation, also before Start: the
     operations up to execute_after count as executed, unless the executor has a state.
     """
 
@@ -1342,7 +1389,7 @@ class Leading(_message.Message):
     EXECUTE_AFTER_FIELD_NUMBER: _builtins.int
     leads: _builtins.bool
     """The node leads in this term, and the progress marks of all earlier leaders are committed, so that its replicator may execute. Set only
-    after the replicator has received a commit index of at least execute_after.
+    after the replicator has received the operations up to execute_after.
     """
     term: _builtins.int
     """The node's term. The executor passes it to the endpoint with every call while the node leads."""
@@ -1374,24 +1421,20 @@ class CommittedParking(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     SET_FIELD_NUMBER: _builtins.int
-    TURN_FIELD_NUMBER: _builtins.int
-    CONFIRMED_VERSION_FIELD_NUMBER: _builtins.int
+    EPOCH_FIELD_NUMBER: _builtins.int
     set: _builtins.bytes
     """In the encoding of snapshots. Absent below feature level 3, where the set is not replicated."""
-    turn: _builtins.int
-    """Counts how often the node has begun to lead on this stream."""
-    confirmed_version: _builtins.int
-    """The version of the last ParkingReport of this turn that is committed."""
+    epoch: _builtins.int
+    """The executor's epoch, which counts how often the node has begun to lead on this stream."""
     def __init__(
         self,
         *,
         set: _builtins.bytes | None = ...,
-        turn: _builtins.int = ...,
-        confirmed_version: _builtins.int = ...,
+        epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_set", b"_set", "set", b"set"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_set", b"_set", "confirmed_version", b"confirmed_version", "set", b"set", "turn", b"turn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_set", b"_set", "epoch", b"epoch", "set", b"set"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__set: _TypeAlias = _typing.Literal["set"]  # noqa: Y015
     _WhichOneofArgType__set: _TypeAlias = _typing.Literal["_set", b"_set"]  # noqa: Y015
@@ -1400,35 +1443,103 @@ class CommittedParking(_message.Message):
 Global___CommittedParking: _TypeAlias = CommittedParking  # noqa: Y015
 
 @_typing.final
-class ParkingReport(_message.Message):
-    """The set that the leader's replicator has arrived at, once it has synced its copies of the operations. The node records the difference
-    together with the next progress mark. Sent only after a CommittedParking; only the latest matters.
+class ReplicatorProposal(_message.Message):
+    """A change that the leader's replicator wants in the log. The node holds it until it may be appended. A proposal of an epoch that has
+    ended gets no answer, and neither does one that the next of its proposer replaces while it is held.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
 
-    SET_FIELD_NUMBER: _builtins.int
-    TURN_FIELD_NUMBER: _builtins.int
-    VERSION_FIELD_NUMBER: _builtins.int
-    set: _builtins.bytes
-    turn: _builtins.int
-    """The turn from whose committed set the replicator has started."""
-    version: _builtins.int
-    """Higher in every report."""
+    EPOCH_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    CHECKPOINT_FIELD_NUMBER: _builtins.int
+    CUTOFFS_FIELD_NUMBER: _builtins.int
+    FIRINGS_FIELD_NUMBER: _builtins.int
+    OUTPUTS_FIELD_NUMBER: _builtins.int
+    PARKED_FIELD_NUMBER: _builtins.int
+    epoch: _builtins.int
+    """As in ConsumersControl.begin, CommittedParking or OutputsWanted."""
+    number: _builtins.int
+    """Chosen by the proposer, and echoed in the answer."""
+    cutoffs: _builtins.bytes
+    """The data of an $expire operation."""
+    parked: _builtins.bytes
+    """The parked set, in the encoding of snapshots, once the copies of its operations are synced. The next progress mark records the
+    difference.
+    """
+    @_builtins.property
+    def checkpoint(self) -> Global___ConsumersCheckpoint: ...
+    @_builtins.property
+    def firings(self) -> Global___ScheduleBatch:
+        """Only once the log has a schedule."""
+
+    @_builtins.property
+    def outputs(self) -> Global___EmittedOutputs: ...
     def __init__(
         self,
         *,
-        set: _builtins.bytes = ...,
-        turn: _builtins.int = ...,
-        version: _builtins.int = ...,
+        epoch: _builtins.int = ...,
+        number: _builtins.int = ...,
+        checkpoint: Global___ConsumersCheckpoint | None = ...,
+        cutoffs: _builtins.bytes = ...,
+        firings: Global___ScheduleBatch | None = ...,
+        outputs: Global___EmittedOutputs | None = ...,
+        parked: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "checkpoint", b"checkpoint", "cutoffs", b"cutoffs", "firings", b"firings", "outputs", b"outputs", "parked", b"parked"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "checkpoint", b"checkpoint", "cutoffs", b"cutoffs", "epoch", b"epoch", "firings", b"firings", "number", b"number", "outputs", b"outputs", "parked", b"parked"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["checkpoint", "cutoffs", "firings", "outputs", "parked"]  # noqa: Y015
+    _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
+
+Global___ReplicatorProposal: _TypeAlias = ReplicatorProposal  # noqa: Y015
+
+@_typing.final
+class ProposalAnswer(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROPOSER_FIELD_NUMBER: _builtins.int
+    EPOCH_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    REJECTION_FIELD_NUMBER: _builtins.int
+    COMMITTED_FIELD_NUMBER: _builtins.int
+    TIME_MICROS_FIELD_NUMBER: _builtins.int
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    CLOCK_CORRECTIONS_FIELD_NUMBER: _builtins.int
+    proposer: Global___Proposer.ValueType
+    epoch: _builtins.int
+    number: _builtins.int
+    rejection: Global___AppendRejection.ValueType
+    """Unspecified if the whole proposal is committed."""
+    committed: _builtins.int
+    """With a rejection: the number of firings at the start of the batch that are committed, or were superseded."""
+    time_micros: _builtins.int
+    """The time of the log, as Unix time in microseconds."""
+    last_index: _builtins.int
+    """The last operation in the node's log at that time, which may be uncommitted."""
+    clock_corrections: _builtins.bytes
+    """As in ConsumersControl."""
+    def __init__(
+        self,
+        *,
+        proposer: Global___Proposer.ValueType = ...,
+        epoch: _builtins.int = ...,
+        number: _builtins.int = ...,
+        rejection: Global___AppendRejection.ValueType = ...,
+        committed: _builtins.int = ...,
+        time_micros: _builtins.int = ...,
+        last_index: _builtins.int = ...,
+        clock_corrections: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["set", b"set", "turn", b"turn", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clock_corrections", b"clock_corrections", "committed", b"committed", "epoch", b"epoch", "last_index", b"last_index", "number", b"number", "proposer", b"proposer", "rejection", b"rejection", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ParkingReport: _TypeAlias = ParkingReport  # noqa: Y015
+Global___ProposalAnswer: _TypeAlias = ProposalAnswer  # noqa: Y015
 
 @_typing.final
 class ConsumersControl(_message.Message):
@@ -1438,20 +1549,16 @@ class ConsumersControl(_message.Message):
 
     LOAD_FIELD_NUMBER: _builtins.int
     BEGIN_FIELD_NUMBER: _builtins.int
-    COMMITTED_FIELD_NUMBER: _builtins.int
     FULL_FIELD_NUMBER: _builtins.int
     HANDOVER_FIELD_NUMBER: _builtins.int
     END_FIELD_NUMBER: _builtins.int
     LOG_TIME_MICROS_FIELD_NUMBER: _builtins.int
     REVIEW_EXPIRY_FIELD_NUMBER: _builtins.int
-    SCHEDULES_SETTLED_FIELD_NUMBER: _builtins.int
     CLOCK_CORRECTIONS_FIELD_NUMBER: _builtins.int
     load: _builtins.bytes
     """A part of the committed table for the next epoch, as changes of an empty table, in the encoding of the log."""
     begin: _builtins.int
     """The number of the epoch, which is higher than earlier ones on this stream."""
-    committed: _builtins.bool
-    """The checkpoint is committed, and the next may be sent."""
     full: _builtins.bool
     """Whether the log or a disk is too full for checkpoints. False at the beginning of an epoch."""
     handover: _builtins.bool
@@ -1465,29 +1572,23 @@ class ConsumersControl(_message.Message):
     def review_expiry(self) -> Global___ExpiryReviewRequest:
         """The first request comes before begin, unless the log cannot have a cutoff yet."""
 
-    @_builtins.property
-    def schedules_settled(self) -> Global___ScheduleBatchResponse:
-        """The response to a ScheduleBatch of the current epoch."""
-
     def __init__(
         self,
         *,
         load: _builtins.bytes = ...,
         begin: _builtins.int = ...,
-        committed: _builtins.bool = ...,
         full: _builtins.bool = ...,
         handover: _builtins.bool = ...,
         end: _builtins.bool = ...,
         log_time_micros: _builtins.int = ...,
         review_expiry: Global___ExpiryReviewRequest | None = ...,
-        schedules_settled: Global___ScheduleBatchResponse | None = ...,
         clock_corrections: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "clock_corrections", b"clock_corrections", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "review_expiry", b"review_expiry", "schedules_settled", b"schedules_settled"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "clock_corrections", b"clock_corrections", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "review_expiry", b"review_expiry"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "clock_corrections", b"clock_corrections", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "review_expiry", b"review_expiry", "schedules_settled", b"schedules_settled"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "clock_corrections", b"clock_corrections", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "review_expiry", b"review_expiry"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end", "log_time_micros", "review_expiry", "schedules_settled", "clock_corrections"]  # noqa: Y015
+    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "full", "handover", "end", "log_time_micros", "review_expiry", "clock_corrections"]  # noqa: Y015
     _WhichOneofArgType_event: _TypeAlias = _typing.Literal["event", b"event"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_event) -> _WhichOneofReturnType_event | None: ...
 
@@ -1499,29 +1600,21 @@ class ConsumersCheckpoint(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
-    EPOCH_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
     LAST_FIELD_NUMBER: _builtins.int
-    EXPIRY_FIELD_NUMBER: _builtins.int
-    epoch: _builtins.int
-    """The node ignores the checkpoints of earlier epochs."""
     changes: _builtins.bytes
     """At most 1 MiB, in the encoding of the log."""
     last: _builtins.bool
     """The end of the answer to handover, which may have no changes. A replicator that stops sends it unasked."""
-    expiry: _builtins.bytes
-    """Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it."""
     def __init__(
         self,
         *,
-        epoch: _builtins.int = ...,
         changes: _builtins.bytes = ...,
         last: _builtins.bool = ...,
-        expiry: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "epoch", b"epoch", "expiry", b"expiry", "last", b"last"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "last", b"last"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1612,14 +1705,11 @@ class ScheduleBatch(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
-    EPOCH_FIELD_NUMBER: _builtins.int
     READ_THROUGH_FIELD_NUMBER: _builtins.int
     FIRINGS_FIELD_NUMBER: _builtins.int
     CURSOR_FIELD_NUMBER: _builtins.int
     REACHED_TIME_MICROS_FIELD_NUMBER: _builtins.int
     OBSTACLE_FIELD_NUMBER: _builtins.int
-    epoch: _builtins.int
-    """The node ignores the batches of earlier epochs."""
     read_through: _builtins.int
     """Up to this committed operation, each schedule is the latest operation of its subject, and is not erased."""
     reached_time_micros: _builtins.int
@@ -1637,7 +1727,6 @@ class ScheduleBatch(_message.Message):
     def __init__(
         self,
         *,
-        epoch: _builtins.int = ...,
         read_through: _builtins.int = ...,
         firings: _abc.Iterable[Global___ScheduleBatchFiring] | None = ...,
         cursor: Global___ScheduleBatchCursor | None = ...,
@@ -1646,7 +1735,7 @@ class ScheduleBatch(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_reached_time_micros", b"_reached_time_micros", "cursor", b"cursor", "reached_time_micros", b"reached_time_micros"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reached_time_micros", b"_reached_time_micros", "cursor", b"cursor", "epoch", b"epoch", "firings", b"firings", "obstacle", b"obstacle", "reached_time_micros", b"reached_time_micros", "read_through", b"read_through"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reached_time_micros", b"_reached_time_micros", "cursor", b"cursor", "firings", b"firings", "obstacle", b"obstacle", "reached_time_micros", b"reached_time_micros", "read_through", b"read_through"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__reached_time_micros: _TypeAlias = _typing.Literal["reached_time_micros"]  # noqa: Y015
     _WhichOneofArgType__reached_time_micros: _TypeAlias = _typing.Literal["_reached_time_micros", b"_reached_time_micros"]  # noqa: Y015
@@ -1713,56 +1802,28 @@ class ScheduleBatchCursor(_message.Message):
 Global___ScheduleBatchCursor: _TypeAlias = ScheduleBatchCursor  # noqa: Y015
 
 @_typing.final
-class ScheduleBatchResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    SETTLED_FIELD_NUMBER: _builtins.int
-    TIME_MICROS_FIELD_NUMBER: _builtins.int
-    LAST_INDEX_FIELD_NUMBER: _builtins.int
-    CLOCK_CORRECTIONS_FIELD_NUMBER: _builtins.int
-    settled: _builtins.int
-    """The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded."""
-    time_micros: _builtins.int
-    """The time of the log, as Unix time in microseconds."""
-    last_index: _builtins.int
-    """The last operation in the node's log at that time, which may be uncommitted."""
-    clock_corrections: _builtins.bytes
-    """As in ConsumersControl."""
-    def __init__(
-        self,
-        *,
-        settled: _builtins.int = ...,
-        time_micros: _builtins.int = ...,
-        last_index: _builtins.int = ...,
-        clock_corrections: _builtins.bytes = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["clock_corrections", b"clock_corrections", "last_index", b"last_index", "settled", b"settled", "time_micros", b"time_micros"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___ScheduleBatchResponse: _TypeAlias = ScheduleBatchResponse  # noqa: Y015
-
-@_typing.final
 class OutputsWanted(_message.Message):
-    """The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
+    """The leader asks for the outputs that its log does not have. The replicator proposes them once, as soon as its state machine has emitted one of
     them. A later request replaces an earlier request. Sent only after a Progress with last_output.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
 
     AFTER_FIELD_NUMBER: _builtins.int
+    EPOCH_FIELD_NUMBER: _builtins.int
     after: _builtins.int
     """The number of outputs in the log."""
+    epoch: _builtins.int
+    """The state machine's epoch, which is the leader's term."""
     def __init__(
         self,
         *,
         after: _builtins.int = ...,
+        epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "epoch", b"epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1770,7 +1831,7 @@ Global___OutputsWanted: _TypeAlias = OutputsWanted  # noqa: Y015
 
 @_typing.final
 class EmittedOutputs(_message.Message):
-    """The answer to OutputsWanted."""
+    """The outputs that OutputsWanted asks for."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1809,13 +1870,10 @@ class ReplicateLogResponse(_message.Message):
     QUERY_FIELD_NUMBER: _builtins.int
     RESULTS_FIELD_NUMBER: _builtins.int
     EXECUTOR_FIELD_NUMBER: _builtins.int
-    PARKING_FIELD_NUMBER: _builtins.int
-    CHECKPOINT_FIELD_NUMBER: _builtins.int
+    PROPOSAL_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
-    OUTPUTS_FIELD_NUMBER: _builtins.int
     EXPIRY_FIELD_NUMBER: _builtins.int
     ARCHIVER_CALL_FIELD_NUMBER: _builtins.int
-    SCHEDULES_FIELD_NUMBER: _builtins.int
     VOLUME_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def position(self) -> Global___Position: ...
@@ -1832,21 +1890,13 @@ class ReplicateLogResponse(_message.Message):
     @_builtins.property
     def executor(self) -> _executor_pb2.ExecutorStatus: ...
     @_builtins.property
-    def parking(self) -> Global___ParkingReport: ...
-    @_builtins.property
-    def checkpoint(self) -> Global___ConsumersCheckpoint: ...
+    def proposal(self) -> Global___ReplicatorProposal: ...
     @_builtins.property
     def history(self) -> Global___HistoryRequest: ...
-    @_builtins.property
-    def outputs(self) -> Global___EmittedOutputs: ...
     @_builtins.property
     def expiry(self) -> Global___ExpiryReviewResponse: ...
     @_builtins.property
     def archiver_call(self) -> _status_pb2.ArchiverCall: ...
-    @_builtins.property
-    def schedules(self) -> Global___ScheduleBatch:
-        """Only during an epoch of consumers, and once the log has a schedule."""
-
     @_builtins.property
     def volume(self) -> Global___VolumeUsage:
         """Sent when it has changed, at most twice a second."""
@@ -1861,20 +1911,17 @@ class ReplicateLogResponse(_message.Message):
         query: Global___QueryAnswer | None = ...,
         results: Global___Results | None = ...,
         executor: _executor_pb2.ExecutorStatus | None = ...,
-        parking: Global___ParkingReport | None = ...,
-        checkpoint: Global___ConsumersCheckpoint | None = ...,
+        proposal: Global___ReplicatorProposal | None = ...,
         history: Global___HistoryRequest | None = ...,
-        outputs: Global___EmittedOutputs | None = ...,
         expiry: Global___ExpiryReviewResponse | None = ...,
         archiver_call: _status_pb2.ArchiverCall | None = ...,
-        schedules: Global___ScheduleBatch | None = ...,
         volume: Global___VolumeUsage | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "schedules", b"schedules", "snapshot", b"snapshot", "volume", b"volume"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "position", b"position", "progress", b"progress", "proposal", b"proposal", "query", b"query", "read_index", b"read_index", "results", b"results", "snapshot", b"snapshot", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "schedules", b"schedules", "snapshot", b"snapshot", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "position", b"position", "progress", b"progress", "proposal", b"proposal", "query", b"query", "read_index", b"read_index", "results", b"results", "snapshot", b"snapshot", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["position", "progress", "read_index", "snapshot", "query", "results", "executor", "parking", "checkpoint", "history", "outputs", "expiry", "archiver_call", "schedules", "volume"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["position", "progress", "read_index", "snapshot", "query", "results", "executor", "proposal", "history", "expiry", "archiver_call", "volume"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
@@ -2017,7 +2064,6 @@ class Position(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     MEMBER_ID_FIELD_NUMBER: _builtins.int
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
-    LAST_FIELD_NUMBER: _builtins.int
     COMMIT_FIELD_NUMBER: _builtins.int
     EXECUTED_FIELD_NUMBER: _builtins.int
     NEEDS_STATE_FIELD_NUMBER: _builtins.int
@@ -2049,9 +2095,9 @@ class Position(_message.Message):
     lacking_index: _builtins.int
     """With awaits_snapshot: the log lacks this operation, which the executor needs, so only a snapshot that covers it helps; otherwise 0."""
     @_builtins.property
-    def last(self) -> Global___Place: ...
-    @_builtins.property
-    def commit(self) -> Global___Place: ...
+    def commit(self) -> Global___Place:
+        """The last operation in the log, which has only committed operations."""
+
     @_builtins.property
     def executed(self) -> Global___Place: ...
     @_builtins.property
@@ -2066,7 +2112,6 @@ class Position(_message.Message):
         cluster_id: _builtins.int = ...,
         member_id: _builtins.int = ...,
         first_index: _builtins.int = ...,
-        last: Global___Place | None = ...,
         commit: Global___Place | None = ...,
         executed: Global___Place | None = ...,
         needs_state: _builtins.bool = ...,
@@ -2079,9 +2124,9 @@ class Position(_message.Message):
         base: Global___Place | None = ...,
         lacking_index: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "cap", b"cap", "commit", b"commit", "executed", b"executed", "last", b"last"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "cap", b"cap", "commit", b"commit", "executed", b"executed"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_snapshot", b"awaits_snapshot", "base", b"base", "cap", b"cap", "client_port", b"client_port", "cluster_id", b"cluster_id", "commit", b"commit", "directory_feature_level", b"directory_feature_level", "executed", b"executed", "executes_all", b"executes_all", "first_index", b"first_index", "lacking_index", b"lacking_index", "last", b"last", "member_id", b"member_id", "needs_state", b"needs_state", "on_leader", b"on_leader"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_snapshot", b"awaits_snapshot", "base", b"base", "cap", b"cap", "client_port", b"client_port", "cluster_id", b"cluster_id", "commit", b"commit", "directory_feature_level", b"directory_feature_level", "executed", b"executed", "executes_all", b"executes_all", "first_index", b"first_index", "lacking_index", b"lacking_index", "member_id", b"member_id", "needs_state", b"needs_state", "on_leader", b"on_leader"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2099,12 +2144,13 @@ class Progress(_message.Message):
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
     DISK_FULL_FIELD_NUMBER: _builtins.int
     WAKE_AT_MICROS_FIELD_NUMBER: _builtins.int
-    PARKING_VERSION_FIELD_NUMBER: _builtins.int
+    PARKING_PROPOSAL_FIELD_NUMBER: _builtins.int
     WATCHED_FIELD_NUMBER: _builtins.int
     LAST_OUTPUT_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
     WANTED_SNAPSHOT_INDEX_FIELD_NUMBER: _builtins.int
     last_index: _builtins.int
+    """Above commit_index only while a copy has brought a part of a submission."""
     commit_index: _builtins.int
     executed_index: _builtins.int
     durable_executed_index: _builtins.int
@@ -2119,8 +2165,8 @@ class Progress(_message.Message):
     """The replicator's disk is full. If it keeps its history, its node then counts as full."""
     wake_at_micros: _builtins.int
     """The earliest deadline of the state machine after executed_index, as Unix time in microseconds; 0 if it has none, or that is unknown."""
-    parking_version: _builtins.int
-    """The version of the ParkingReport that belongs to durable_executed_index; 0 if the replicator sends none."""
+    parking_proposal: _builtins.int
+    """The number of the proposal with the parked set that belongs to durable_executed_index; 0 if the replicator sends none."""
     watched: _builtins.bool
     """Clients watch this replicator. Unless the load is high, the node reports commits without delay."""
     last_output: _builtins.int
@@ -2142,7 +2188,7 @@ class Progress(_message.Message):
         first_index: _builtins.int = ...,
         disk_full: _builtins.bool = ...,
         wake_at_micros: _builtins.int = ...,
-        parking_version: _builtins.int = ...,
+        parking_proposal: _builtins.int = ...,
         watched: _builtins.bool = ...,
         last_output: _builtins.int = ...,
         history: _status_pb2.KeptHistory | None = ...,
@@ -2150,7 +2196,7 @@ class Progress(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["history", b"history"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "disk_full", b"disk_full", "durable_executed_index", b"durable_executed_index", "executed_index", b"executed_index", "first_index", b"first_index", "history", b"history", "last_index", b"last_index", "last_output", b"last_output", "leading_term", b"leading_term", "parking_version", b"parking_version", "wake_at_micros", b"wake_at_micros", "wanted_snapshot_index", b"wanted_snapshot_index", "watched", b"watched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "disk_full", b"disk_full", "durable_executed_index", b"durable_executed_index", "executed_index", b"executed_index", "first_index", b"first_index", "history", b"history", "last_index", b"last_index", "last_output", b"last_output", "leading_term", b"leading_term", "parking_proposal", b"parking_proposal", "wake_at_micros", b"wake_at_micros", "wanted_snapshot_index", b"wanted_snapshot_index", "watched", b"watched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

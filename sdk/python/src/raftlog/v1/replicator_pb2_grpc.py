@@ -8,7 +8,7 @@ from raftlog.v1 import replicator_pb2 as raftlog_dot_v1_dot_replicator__pb2
 
 class ReplicatorStub(object):
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-    answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    answers where to start, and then sends committed operations. All indexes are operation indexes.
 
     A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
     request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
@@ -70,7 +70,7 @@ class ReplicatorStub(object):
 
 class ReplicatorServicer(object):
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-    answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    answers where to start, and then sends committed operations. All indexes are operation indexes.
 
     A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
     request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
@@ -195,7 +195,7 @@ def add_ReplicatorServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Replicator(object):
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-    answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    answers where to start, and then sends committed operations. All indexes are operation indexes.
 
     A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
     request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own

@@ -29,7 +29,7 @@ GRPC_VERSION: str
 
 class ReplicatorStub:
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-    answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    answers where to start, and then sends committed operations. All indexes are operation indexes.
 
     A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
     request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
@@ -60,7 +60,7 @@ class ReplicatorStub:
 @_typing.type_check_only
 class ReplicatorAsyncStub(ReplicatorStub):
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-    answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    answers where to start, and then sends committed operations. All indexes are operation indexes.
 
     A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
     request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
@@ -87,7 +87,7 @@ class ReplicatorAsyncStub(ReplicatorStub):
 
 class ReplicatorServicer(metaclass=_abc_1.ABCMeta):
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
-    answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    answers where to start, and then sends committed operations. All indexes are operation indexes.
 
     A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
     request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use raftlog_consumers::{
     ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest,
-    ConsumerReadResult, ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult,
+    ConsumerReadResult,
 };
+use raftlog_expiry_planner::{ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult};
 use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_proto::v1;
 use raftlog_replicate_log::expiry::ExpiryRecord;
+use raftlog_replicate_log::proposal::{ProposalAnswer, ProposedChange};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
 use raftlog_time::UnixMicros;
 use rand::RngExt as _;
@@ -97,6 +99,12 @@ impl SimCluster {
         }
     }
 
+    pub(in crate::cluster) fn answer_expiry(&mut self, number: NodeNumber, answer: &ProposalAnswer) {
+        if let Some(consumers) = self.expiring_consumers(number) {
+            consumers.core.answered(answer);
+        }
+    }
+
     pub(in crate::cluster) fn expiry_found(&mut self, number: NodeNumber, result: SimExpiryReadResult) {
         let now = self.pod_time(number);
         let Some(SimExpiringConsumers { core, .. }) = self.expiring_consumers(number) else {
@@ -151,10 +159,12 @@ impl SimCluster {
             ConsumerEffect::CancelReads(generation) => {
                 consumers.reads.retain(|read| read.generation != generation);
             }
-            ConsumerEffect::Checkpoint(checkpoint) => {
-                let record = checkpoint.expiry.clone();
-                self.send_to_node(number, stream?, FromReplicator::Checkpoint(checkpoint));
-                self.expiry_proposed(number, &*record?);
+            ConsumerEffect::Propose(proposal) => {
+                let change = proposal.change.clone();
+                self.send_to_node(number, stream?, FromReplicator::Proposal(proposal));
+                if let ProposedChange::Cutoffs(record) = change {
+                    self.expiry_proposed(number, &record);
+                }
             }
             ConsumerEffect::Expiry(ExpiryEffect::Query(id, query)) => consumers.query = Some((id, query)),
             ConsumerEffect::Expiry(ExpiryEffect::Respond(response)) => {

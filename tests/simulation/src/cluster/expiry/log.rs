@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use raftlog_consumers::{
-    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ExpiryQuery, ExpiryQueryResult,
-    KeptOperationSpan, SubjectSelection, TimedOperationIndex,
-};
+use raftlog_consumers::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection};
+use raftlog_expiry_planner::{ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;

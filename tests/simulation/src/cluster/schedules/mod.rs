@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raftlog_model::ids::NodeNumber;
 use raftlog_proto::v1::ScheduleWalkObstacle;
+use raftlog_replicate_log::proposal::{ProposalAnswer, ProposedChange};
 use raftlog_replicate_log::schedule::ScheduleKey;
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
 use raftlog_schedules::{
@@ -100,19 +101,20 @@ impl SimCluster {
 
     /// Passes on a message of the node. The walker is not polled.
     pub(super) fn control_schedules(&mut self, number: NodeNumber, control: &ConsumersControl) -> Option<()> {
-        self.schedule_walk(number)?;
-        let mut control = control.clone();
-        // This stands for a clock that steps back right after the response, a moment that independent faults hardly ever hit.
-        if let ConsumersControl::SchedulesSettled(outcome) = &mut control
-            && self.disturbs_schedules(10)
-        {
-            outcome.time = outcome.time + self.random_duration(CLOCK_STEP_MAX);
-        }
-        if let ConsumersControl::SchedulesSettled(outcome) = &control {
-            self.invariants.schedules.as_mut()?.note_report(outcome);
-        }
         let now = self.pod_time(number);
-        self.schedule_walk(number)?.walker.control(now, &control);
+        self.schedule_walk(number)?.walker.control(now, control);
+        Some(())
+    }
+
+    pub(super) fn answer_schedules(&mut self, number: NodeNumber, mut answer: ProposalAnswer) -> Option<()> {
+        self.schedule_walk(number)?;
+        // This stands for a clock that steps back right after the answer, a moment that independent faults hardly ever hit.
+        if self.disturbs_schedules(10) {
+            answer.log_end.time = answer.log_end.time + self.random_duration(CLOCK_STEP_MAX);
+        }
+        self.invariants.schedules.as_mut()?.note_report(&answer.log_end);
+        let now = self.pod_time(number);
+        self.schedule_walk(number)?.walker.answered(now, &answer);
         Some(())
     }
 
@@ -141,11 +143,12 @@ impl SimCluster {
         }
         match walk.walker.poll(now) {
             Some(ScheduleEffect::Query(id, query)) => walk.query = Some((id, query)),
-            Some(ScheduleEffect::Send(batch)) => {
+            Some(ScheduleEffect::Propose(proposal)) => {
                 walk.query = None;
-                let fires = !batch.firings.is_empty();
+                let fires =
+                    matches!(&proposal.change, ProposedChange::Firings(batch) if !batch.firings.is_empty());
                 let stream = self.pods[&number].stream.id?;
-                self.send_to_node(number, stream, FromReplicator::Schedules(batch));
+                self.send_to_node(number, stream, FromReplicator::Proposal(proposal));
                 if fires {
                     self.disrupt_firing(number);
                 }

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, bail};
 use raftlog_core::{NodeInput, ReplicatorStreamEvent};
 use raftlog_model::ids::OperationIndex;
-use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
+use raftlog_replicate_log::proposal::ReplicatorProposal;
 use raftlog_replicate_log::{FromReplicator, LogOperation};
 use raftlog_schedules::ScheduleEffect;
 
@@ -53,8 +53,8 @@ impl SimCluster {
                         .expect("no index is higher");
                     member.walker.query_completed(member.now, id, result);
                 }
-                Some(ScheduleEffect::Send(batch)) => {
-                    for operation in member.fire(batch).context("the node is no member")? {
+                Some(ScheduleEffect::Propose(batch)) => {
+                    for operation in member.fire(batch)? {
                         self.record_check(checker.commit(operation));
                     }
                 }
@@ -70,12 +70,20 @@ impl SimCluster {
 }
 
 impl SimRecoveredMember {
-    /// Returns the appended operations. The only voter is sure to commit them.
-    fn fire(&mut self, batch: DueScheduleBatch) -> Option<Vec<LogOperation>> {
-        let first = self.node.raft()?.log().last().index + 1;
-        let event = ReplicatorStreamEvent::Received(FromReplicator::Schedules(batch));
+    /// Returns the operations that the only voter has committed for the batch.
+    fn fire(&mut self, batch: ReplicatorProposal) -> anyhow::Result<Vec<LogOperation>> {
+        let first = self
+            .node
+            .raft()
+            .context("the node is no member")?
+            .log()
+            .last()
+            .index
+            + 1;
+        let event = ReplicatorStreamEvent::Received(FromReplicator::Proposal(batch));
         self.node.handle(self.now, NodeInput::Replicator(event));
-        let log = self.node.raft()?.log();
+        self.run_round()?;
+        let log = self.node.raft().context("the node is no member")?.log();
         let mut operations = Vec::new();
         for index in first.through(log.last().index) {
             LogOperation::extend_from(
@@ -83,6 +91,6 @@ impl SimRecoveredMember {
                 &log.entry(index).expect("a new entry is in memory").operations(),
             );
         }
-        Some(operations)
+        Ok(operations)
     }
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_consumer_model::calls::{ConsumerRejection, require};
-use raftlog_consumer_model::settings::{ValidatedConsumerSettings, WAIT_MAX, milliseconds};
+use raftlog_consumer_model::settings::{ValidatedConsumerSettings, WAIT_MAX};
 use raftlog_consumer_model::stored::QueueWaitCause;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{AcknowledgeResponse, Acknowledgement, LeaseAction};
-use raftlog_time::MonotonicTime;
+use raftlog_time::{MonotonicTime, milliseconds};
 use rand::RngExt as _;
 
 use crate::ConsumerContext;

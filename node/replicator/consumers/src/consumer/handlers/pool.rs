@@ -63,7 +63,8 @@ impl<'a> QueuePoolHandler<'a> {
     /// Spares the review that the node has asked for a visit of the dormant queues outside each rule. The rules of an epoch never change.
     pub(crate) fn index_expiring_prefixes(&mut self, context: &ConsumerContext) {
         for rule in context
-            .expiry_request
+            .expiry
+            .request
             .iter()
             .flat_map(|request| request.rules.iter())
         {

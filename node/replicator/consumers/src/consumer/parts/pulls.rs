@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use raftlog_consumer_model::calls::{ConsumerRejection, Response};
 use raftlog_consumer_model::filter;
-use raftlog_consumer_model::settings::{ValidatedConsumerSettings, milliseconds};
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ConsumerFilter};
-use raftlog_time::{MonotonicTime, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros, milliseconds};
 
 use super::backlog::DeliveryBacklog;
 use super::exclusions::WorkerSubjectExclusions;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use raftlog_consumer_model::calls::{ConsumerRejection, require};
-use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings, milliseconds};
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use raftlog_consumer_model::stored::QueueWaitCause;
 use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ConsumerStall, QueueState};
-use raftlog_time::{MonotonicTime, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros, milliseconds};
 
 use crate::ConsumerContext;
 use crate::consumer::parts::backlog::DeliveryBacklog;

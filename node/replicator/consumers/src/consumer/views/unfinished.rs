@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use raftlog_consumer_model::filter;
 use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use raftlog_expiry_planner::{ConsumerProgress, FinishedBounds};
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
@@ -16,22 +17,26 @@ use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
 use crate::read::SubjectSelection;
 
-/// The indexes up to which a consumer needs no operation of a prefix. They are the maximum if its filter does not overlap the prefix.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct FinishedBounds {
-    /// By its state in memory.
-    pub(crate) present: OperationIndex,
-    /// By its state after the checkpoints so far, from which the next leader would begin.
-    stored: OperationIndex,
-}
+impl ConsumerProgress for Consumer {
+    fn bounds(&self, prefix: &str) -> FinishedBounds {
+        let view = UnfinishedOperationsView::of(self);
+        FinishedBounds {
+            present: view.present_bound(prefix),
+            stored: view.stored_bound(prefix),
+        }
+    }
 
-impl FinishedBounds {
-    pub(crate) fn lower(self) -> OperationIndex {
-        plant!(CutoffPassesStoredState, return self.present);
-        self.present.min(self.stored)
+    fn unfinished(
+        &self,
+        prefix: &str,
+        after: OperationIndex,
+        through: OperationIndex,
+    ) -> impl Iterator<Item = SubjectFilteredLogRange> {
+        UnfinishedOperationsView::of(self).ranges(prefix, after, through)
     }
 }
 
+#[derive(Clone, Copy)]
 pub(crate) struct UnfinishedOperationsView<'a> {
     settings: &'a ValidatedConsumerSettings,
     backlog: &'a DeliveryBacklog,
@@ -47,14 +52,7 @@ impl<'a> UnfinishedOperationsView<'a> {
         }
     }
 
-    pub(crate) fn bounds(&self, prefix: &str) -> FinishedBounds {
-        FinishedBounds {
-            present: self.present_bound(prefix),
-            stored: self.stored_bound(prefix),
-        }
-    }
-
-    pub(crate) fn present_bound(&self, prefix: &str) -> OperationIndex {
+    pub(crate) fn present_bound(self, prefix: &str) -> OperationIndex {
         // Dormant rows have no index for the prefixes of schedules, which few consumers select.
         if filter::within(&self.settings.filter, prefix).is_none() {
             return OperationIndex::MAX;
@@ -74,7 +72,7 @@ impl<'a> UnfinishedOperationsView<'a> {
 
     /// Leaves out the dormant rows that are stored as they are now. While a command is uncommitted, the table may have a lower bound than
     /// both states. No cutoff is proposed meanwhile.
-    fn stored_bound(&self, prefix: &str) -> OperationIndex {
+    fn stored_bound(self, prefix: &str) -> OperationIndex {
         let Some(stored) = self.checkpoints.stored() else {
             return OperationIndex::MAX;
         };
@@ -93,7 +91,7 @@ impl<'a> UnfinishedOperationsView<'a> {
     }
 
     /// The subject and the next index of each active queue that may have operations of the prefix.
-    fn active_queues(&self, prefix: &str) -> impl Iterator<Item = (&str, OperationIndex)> {
+    fn active_queues(self, prefix: &str) -> impl Iterator<Item = (&'a str, OperationIndex)> {
         self.backlog
             .queues
             .with_prefix(self.settings.queue_of(prefix))
@@ -101,9 +99,8 @@ impl<'a> UnfinishedOperationsView<'a> {
             .map(|(subject, queue)| (&**subject, queue.next))
     }
 
-    /// Ranges that together have the unfinished operations of the prefix after `after`, up to `through`.
-    pub(crate) fn ranges(
-        &self,
+    fn ranges(
+        self,
         prefix: &str,
         after: OperationIndex,
         through: OperationIndex,

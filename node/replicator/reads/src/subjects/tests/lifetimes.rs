@@ -99,7 +99,6 @@ pub(super) fn run_process(
             node: 1,
             directory: directory.to_owned(),
             limits: LIMITS,
-            last: commit.index,
             commit,
             stopping: CancellationToken::new(),
         };

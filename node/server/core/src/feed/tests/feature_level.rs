@@ -24,7 +24,9 @@ fn kinds(steps: &[ReplicatorSenderEffect]) -> Vec<String> {
     let kind = |step: &ReplicatorSenderEffect| match step {
         ReplicatorSenderEffect::Send(ToReplicator::FeatureLevel(level)) => format!("level {level}"),
         ReplicatorSenderEffect::Send(ToReplicator::Start { .. }) => "start".to_owned(),
-        ReplicatorSenderEffect::Send(ToReplicator::Feed { commit, .. }) => format!("commit {commit}"),
+        ReplicatorSenderEffect::Send(ToReplicator::Feed(operations)) => {
+            format!("commit {}", operations.ends().unwrap()[1].1)
+        }
         other => format!("{other:?}"),
     };
     let is_relevant = |step: &&_| {
@@ -72,7 +74,7 @@ fn restarted_node_tells_no_level_while_its_replicator_may_have_passed_a_raise() 
     ] {
         let log = raised_to(levels);
         let last = operation_at(&log, OperationIndex(2));
-        let (_, steps) = started(position(last, last), &log, OperationIndex(1));
+        let (_, steps) = started(position(last), &log, OperationIndex(1));
         assert_eq!(kinds(&steps), expected, "{levels:?}");
     }
 }
@@ -82,7 +84,7 @@ fn replicator_that_is_ahead_of_the_log_is_told_no_level() {
     let mut log = raised_to(&[FeatureLevel::SERVED_MIN]);
     log.commit_to(LogIndex(4));
     let ahead = other_operation(OperationIndex(9));
-    let (_, steps) = started(position(ahead, ahead), &log, OperationIndex(2));
+    let (_, steps) = started(position(ahead), &log, OperationIndex(2));
     assert_eq!(kinds(&steps), ["start"]);
 }
 

@@ -29,7 +29,7 @@ fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Repli
         first_index: OperationIndex(0),
         disk_full: false,
         wake_at: None,
-        parking_version: 0,
+        parking_proposal: 0,
         last_output: 0,
         wanted_snapshot: OperationIndex(0),
     }
@@ -93,10 +93,7 @@ fn only_operations_executed_in_the_leaders_own_term_are_marked() {
     let log = log(5);
     let on_leader = ReplicatorPosition {
         on_leader: true,
-        ..position(
-            operation_at(&log, OperationIndex(5)),
-            operation_at(&log, OperationIndex(5)),
-        )
+        ..position(operation_at(&log, OperationIndex(5)))
     };
     let (mut feed, _) = started(on_leader, &log, OperationIndex(5));
     let view = |executes_in| ReplicatorSenderContext {

@@ -85,15 +85,14 @@ fn cluster(raw: u64) -> ClusterId {
     ClusterId::new(raw).unwrap()
 }
 
-/// The position of a replicator that has executed all operations that it knows to be committed.
-fn position(last: OperationPosition, commit: OperationPosition) -> ReplicatorPosition {
+/// The position of a replicator that has executed all its operations.
+fn position(commit: OperationPosition) -> ReplicatorPosition {
     ReplicatorPosition {
         base: OperationPosition::default(),
         directory_level: FeatureLevel::ATTRIBUTES,
         cluster_id: Some(cluster(1)),
         member_id: None,
         first_index: OperationIndex(1),
-        last,
         commit,
         executed: commit,
         needs_state: false,
@@ -107,7 +106,7 @@ fn position(last: OperationPosition, commit: OperationPosition) -> ReplicatorPos
 }
 
 fn empty_position() -> ReplicatorPosition {
-    position(OperationPosition::default(), OperationPosition::default())
+    position(OperationPosition::default())
 }
 
 /// A feed whose replicator has sent this position.

@@ -75,8 +75,7 @@ fn pack(log: &[LogEntry], first: u64) -> PackedOperations {
 }
 
 fn on_wire(operations: PackedOperations) -> PackedFeed {
-    let commit = OperationIndex(0);
-    match (ToReplicator::Feed { operations, commit }).encode().message {
+    match ToReplicator::Feed(operations).encode().message {
         Some(Message::PackedFeed(feed)) => feed,
         other => panic!("{other:?}"),
     }
@@ -90,7 +89,7 @@ fn count_received(entries: Bytes, first_index: u64) -> Option<usize> {
         ..PackedFeed::default()
     }));
     match ToReplicator::decode(ReplicateLogRequest { message }).ok()? {
-        ToReplicator::Feed { operations, .. } => Some(operations.len()),
+        ToReplicator::Feed(operations) => Some(operations.len()),
         other => panic!("{other:?}"),
     }
 }
@@ -105,16 +104,12 @@ fn replicator_gets_the_operations_from_any_index_on() {
     assert_eq!(all.len(), 5);
     for (held, first) in (0..=5).zip(1..) {
         let expected = &all[held..];
-        let commit = OperationIndex(4);
         let operations = pack(&log, first);
         let ends = expected.first().zip(expected.last());
         let ends = ends.map(|(first, last)| [first, last].map(|end| (end.term, end.index)));
         assert_eq!(operations.ends(), ends);
-        let received = Ok(ToReplicator::Feed {
-            operations: expected.to_vec(),
-            commit,
-        });
-        let request = ToReplicator::Feed { operations, commit }.encode();
+        let received = Ok(ToReplicator::Feed(expected.to_vec()));
+        let request = ToReplicator::Feed(operations).encode();
         assert_eq!(ToReplicator::decode(request), received);
     }
 }

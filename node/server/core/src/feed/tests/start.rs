@@ -57,52 +57,24 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
         ),
         (
             "shorter log",
-            position(
-                operation_at(&log, OperationIndex(3)),
-                operation_at(&log, OperationIndex(2)),
-            ),
+            position(operation_at(&log, OperationIndex(3))),
             ReplicatorStartAction::ResumeFrom(OperationIndex(4)),
         ),
         (
             "equal log",
-            position(
-                operation_at(&log, OperationIndex(5)),
-                operation_at(&log, OperationIndex(5)),
-            ),
+            position(operation_at(&log, OperationIndex(5))),
             ReplicatorStartAction::ResumeFrom(OperationIndex(6)),
         ),
         (
-            "other uncommitted operations",
-            position(
-                other_operation(OperationIndex(4)),
-                operation_at(&log, OperationIndex(2)),
-            ),
-            ReplicatorStartAction::TruncateTo(OperationIndex(2)),
-        ),
-        (
-            "more uncommitted operations",
-            position(
-                other_operation(OperationIndex(9)),
-                operation_at(&log, OperationIndex(2)),
-            ),
-            ReplicatorStartAction::TruncateTo(OperationIndex(2)),
-        ),
-        (
             "more committed operations",
-            position(
-                other_operation(OperationIndex(9)),
-                other_operation(OperationIndex(8)),
-            ),
+            position(other_operation(OperationIndex(8))),
             ReplicatorStartAction::WaitUntil(OperationIndex(8)),
         ),
         (
             "needs a state that the leader has not sent to this new member",
             ReplicatorPosition {
                 needs_state: true,
-                ..position(
-                    other_operation(OperationIndex(9)),
-                    other_operation(OperationIndex(8)),
-                )
+                ..position(other_operation(OperationIndex(8)))
             },
             ReplicatorStartAction::WaitUntil(OperationIndex(8)),
         ),
@@ -125,10 +97,7 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     let log = log(5);
     let lost = ReplicatorPosition {
         needs_state: true,
-        ..position(
-            operation_at(&log, OperationIndex(5)),
-            operation_at(&log, OperationIndex(5)),
-        )
+        ..position(operation_at(&log, OperationIndex(5)))
     };
     let view_with_snapshot = view_with_snapshot(&log, 3);
     let mut feed = connected(lost);
@@ -140,13 +109,7 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     feed.state_read(Some(Bytes::from_static(b"1234")));
     feed.poll(view_with_snapshot);
     feed.restore_taken();
-    feed.position(
-        position(
-            operation_at(&log, OperationIndex(5)),
-            operation_at(&log, OperationIndex(5)),
-        ),
-        false,
-    );
+    feed.position(position(operation_at(&log, OperationIndex(5))), false);
     let action = start_action(&feed.poll(view_with_snapshot));
     assert_eq!(
         action,
@@ -174,10 +137,7 @@ fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
         let mut feed = connected(ReplicatorPosition {
             needs_state: true,
             first_index: OperationIndex(first_index),
-            ..position(
-                operation_at(&log, OperationIndex(5)),
-                operation_at(&log, OperationIndex(5)),
-            )
+            ..position(operation_at(&log, OperationIndex(5)))
         });
         let action = start_action(&feed.poll(view_with_snapshot(&log, snapshot)));
         assert_eq!(
@@ -201,12 +161,8 @@ fn entries_read_for_comparison_are_not_fed() {
     }
     evicted.commit_to(evicted.last().index);
     evicted.evict(evicted.last().index);
-    let other = OperationPosition {
-        running_hash: 7,
-        ..operation_at(&whole, OperationIndex(4))
-    };
     let (mut feed, mut steps) = started(
-        position(other, operation_at(&whole, OperationIndex(3))),
+        position(operation_at(&whole, OperationIndex(3))),
         &evicted,
         OperationIndex(5),
     );
@@ -219,11 +175,11 @@ fn entries_read_for_comparison_are_not_fed() {
                 steps = feed.poll(view(&evicted, OperationIndex(5)));
                 steps.reverse();
             }
-            ReplicatorSenderEffect::Send(ToReplicator::Feed { operations, .. }) => {
+            ReplicatorSenderEffect::Send(ToReplicator::Feed(operations)) => {
                 fed.extend(operations.unpack().iter().map(|operation| operation.index));
             }
             ReplicatorSenderEffect::Send(ToReplicator::Start { action, .. }) => {
-                assert_eq!(action, ReplicatorStartAction::TruncateTo(OperationIndex(3)));
+                assert_eq!(action, ReplicatorStartAction::ResumeFrom(OperationIndex(4)));
             }
             other => panic!("{other:?}"),
         }
@@ -243,10 +199,7 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
         ("another cluster", foreign, ["cluster 0000000000000002", "folder"]),
         (
             "other committed operations",
-            position(
-                other_operation(OperationIndex(3)),
-                other_operation(OperationIndex(3)),
-            ),
+            position(other_operation(OperationIndex(3))),
             ["0000000000000007", &own_hash],
         ),
     ] {
@@ -264,10 +217,7 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
 fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
     let log = log(5);
     let (feed, steps) = started(
-        position(
-            other_operation(OperationIndex(3)),
-            other_operation(OperationIndex(3)),
-        ),
+        position(other_operation(OperationIndex(3))),
         &log,
         OperationIndex(2),
     );
@@ -286,7 +236,7 @@ fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
 }
 
 #[test]
-fn last_and_commit_position_are_compared_after_both_have_left_memory() {
+fn position_is_compared_after_it_has_left_memory() {
     let mut log = log(5);
     let commit = operation_at(&log, OperationIndex(2));
     let entries = log.entries(LogIndex(1), LogIndex(6), usize::MAX).unwrap();
@@ -296,11 +246,7 @@ fn last_and_commit_position_are_compared_after_both_have_left_memory() {
         log.commit_to(log.last().index);
         log.evict(log.last().index);
     }
-    let (mut feed, mut steps) = started(
-        position(other_operation(OperationIndex(4)), commit),
-        &log,
-        OperationIndex(5),
-    );
+    let (mut feed, mut steps) = started(position(commit), &log, OperationIndex(5));
     for _ in 0..4 {
         if let [ReplicatorSenderEffect::Read { first, last, .. }] = steps[..] {
             let read = entries
@@ -310,7 +256,7 @@ fn last_and_commit_position_are_compared_after_both_have_left_memory() {
             steps = feed.poll(view(&log, OperationIndex(5)));
         }
     }
-    let action = ReplicatorStartAction::TruncateTo(OperationIndex(2));
+    let action = ReplicatorStartAction::ResumeFrom(OperationIndex(3));
     let start = ReplicatorSenderEffect::Send(ToReplicator::Start {
         action,
         commit: OperationIndex(5),
@@ -328,7 +274,7 @@ fn replicator_that_was_told_that_no_snapshot_follows_gets_none() {
     let ahead = ReplicatorPosition {
         awaits_snapshot: true,
         executed: OperationPosition::default(),
-        ..position(last, last)
+        ..position(last)
     };
     let (mut feed, steps) = started(ahead, &log(2), OperationIndex(2));
     let wait = ReplicatorStartAction::WaitUntil(OperationIndex(5));

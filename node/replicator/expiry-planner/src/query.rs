@@ -9,7 +9,7 @@ use raftlog_time::UnixMicros;
 /// An effect that the driver has to perform for expiry.
 #[derive(Debug)]
 pub enum ExpiryEffect {
-    /// Query the log, and pass the result to [`ConsumerCore::expiry_query_completed`](crate::ConsumerCore::expiry_query_completed). An
+    /// Query the log, and pass the result to [`ExpiryPlanner::query_completed`](crate::ExpiryPlanner::query_completed). An
     /// earlier query needs no result any more.
     Query(ExpiryQueryId, ExpiryQuery),
     /// Send this response to the node.

@@ -4,34 +4,53 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_consumer_model::calls::ConsumerRejection;
-use raftlog_consumer_model::settings::milliseconds;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{self, PrefixExpiryState};
 use raftlog_replicate_log::expiry::{
     CUTOFFS_MAX, ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule,
 };
+use raftlog_replicate_log::proposal::ProposalOutcome;
 use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
-use raftlog_time::{MonotonicTime, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros, milliseconds};
 
-use super::examination::{ConsumersByName, CutoffAdvance, CutoffSchedule, ExpiryOutlook, RuleExamination};
-use super::query::{ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult};
-use crate::ConsumerContext;
-use crate::effect::ConsumerEffect;
+use crate::consumers::{ConsumerProgress, ConsumersByName};
+use crate::examination::{CutoffAdvance, CutoffSchedule, ExpiryOutlook, RuleExamination};
+use crate::query::{ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult};
 
 /// A rule rests this many times as long as its examination has taken, unless its cutoff may move earlier. A count of a long history is slow.
 const REST_FACTOR: u32 = 20;
 /// While space is short, a cutoff moves this many times as often. Each move takes a part of the node's reserve.
 const FULL_DISK_SPEEDUP: u32 = 4;
 
+/// The state of expiry that outlasts an epoch.
+#[derive(Debug, Default)]
+pub struct ExpiryContext {
+    /// The cutoffs that the reads of this replicator obey.
+    pub cutoffs: Arc<ExpiryCutoffs>,
+    /// The node's latest request, until its review begins.
+    pub request: Option<Arc<ExpiryReviewRequest>>,
+    /// The effects that the driver has yet to take.
+    pub effects: Vec<ExpiryEffect>,
+    last_query: ExpiryQueryId,
+}
+
+/// Why a consumer must not start at an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StartRejection {
+    /// It would miss operations up to this cutoff.
+    Expired(OperationIndex),
+    /// The replicator may not have the cutoffs of earlier epochs yet.
+    CutoffsUnknown,
+}
+
 /// The progress of consumers that has to be stored before a cutoff can move.
 #[derive(Debug, Default)]
-pub(crate) struct ProgressToStore {
+pub struct ProgressToStore {
     /// Positions that have passed only other subjects may be stored below this operation, and hold it back.
-    pub(crate) held: OperationIndex,
+    pub held: OperationIndex,
     /// A checkpoint is worth a part of the node's reserve.
-    pub(crate) needs_checkpoint: bool,
+    pub needs_checkpoint: bool,
 }
 
 /// The state of a rule that only this epoch knows.
@@ -60,12 +79,13 @@ enum ExpiryPlannerPhase {
     Examining(ExpiryReview, Box<RuleExamination>, MonotonicTime),
     /// The review waits for its turn among the checkpoints.
     Reviewed(ExpiryReview),
-    /// The node has not confirmed the proposal yet.
+    /// The node has not answered the proposal yet.
     Proposed,
 }
 
+/// The reviews of one epoch.
 #[derive(Debug, Default)]
-pub(crate) struct ExpiryPlanner {
+pub struct ExpiryPlanner {
     epoch: u64,
     phase: ExpiryPlannerPhase,
     /// The cutoffs of earlier epochs are known once the replicator has committed this operation.
@@ -76,23 +96,23 @@ pub(crate) struct ExpiryPlanner {
     /// The cutoffs of `record`, or of a later proposal.
     proposed: ExpiryCutoffs,
     progress: BTreeMap<String, ExpiryRuleProgress>,
-    pub(crate) to_store: ProgressToStore,
+    /// What the next checkpoints have to store.
+    pub to_store: ProgressToStore,
     /// The log or a disk is too full for ordinary checkpoints.
-    pub(crate) is_full: bool,
+    pub is_full: bool,
 }
 
-fn emit(effect: ExpiryEffect, context: &mut ConsumerContext) {
-    context.effects.push(ConsumerEffect::Expiry(effect));
-}
-
-fn begin_query(query: ExpiryQuery, context: &mut ConsumerContext) {
-    context.last_expiry_query.0 += 1;
-    emit(ExpiryEffect::Query(context.last_expiry_query, query), context);
+fn begin_query(query: ExpiryQuery, context: &mut ExpiryContext) {
+    context.last_query.0 += 1;
+    context
+        .effects
+        .push(ExpiryEffect::Query(context.last_query, query));
 }
 
 impl ExpiryPlanner {
-    pub(crate) fn new(epoch: u64, context: &ConsumerContext) -> Self {
-        let request = context.expiry_request.as_deref();
+    /// The planner of the epoch with this number.
+    pub fn new(epoch: u64, context: &ExpiryContext) -> Self {
+        let request = context.request.as_deref();
         let later_record = request.and_then(|request| request.later_record.as_ref());
         Self {
             epoch,
@@ -103,33 +123,33 @@ impl ExpiryPlanner {
     }
 
     /// Rejects a start at the operation `first` if that is not above the cutoff which `cutoff_in` selects.
-    pub(crate) fn check_start(
+    pub fn check_start(
         &self,
         first: OperationIndex,
         cutoff_in: impl Fn(&ExpiryCutoffs) -> OperationIndex,
-        context: &ConsumerContext,
-    ) -> Result<(), ConsumerRejection> {
+        context: &ExpiryContext,
+    ) -> Result<(), StartRejection> {
         let cutoff = cutoff_in(&context.cutoffs).max(cutoff_in(&self.proposed));
         plant!(StartBelowProposedCutoff, let cutoff = cutoff_in(&context.cutoffs));
         if first <= cutoff {
-            return Err(ConsumerRejection::Expired(cutoff));
+            return Err(StartRejection::Expired(cutoff));
         }
         if self.awaited_commit.is_some_and(|commit| first <= commit) {
-            return Err(ConsumerRejection::NotLeading);
+            return Err(StartRejection::CutoffsUnknown);
         }
         Ok(())
     }
 
     /// Begins the review that the node has asked for, unless another is in progress.
-    pub(crate) fn poll(
+    pub fn poll(
         &mut self,
         now: MonotonicTime,
         commit: OperationIndex,
-        consumers: &ConsumersByName,
-        context: &mut ConsumerContext,
+        consumers: &ConsumersByName<impl ConsumerProgress>,
+        context: &mut ExpiryContext,
     ) {
         self.awaited_commit.take_if(|awaited| *awaited <= commit);
-        let Some(request) = context.expiry_request.take_if(|request| self.may_begin(request)) else {
+        let Some(request) = context.request.take_if(|request| self.may_begin(request)) else {
             return;
         };
         self.phase = ExpiryPlannerPhase::Idle;
@@ -160,20 +180,20 @@ impl ExpiryPlanner {
         self.record = record;
         // No successor has them, and that is no change to propose.
         self.record.unfinished.clear();
-        // The node may have discarded the last proposal.
         self.proposed.clone_from(&self.record.cutoffs);
         self.is_record_current = true;
     }
 
-    pub(crate) fn query_completed(
+    /// Takes the result of an [`ExpiryEffect::Query`].
+    pub fn query_completed(
         &mut self,
         now: MonotonicTime,
         id: ExpiryQueryId,
         result: ExpiryQueryResult,
-        consumers: &ConsumersByName,
-        context: &mut ConsumerContext,
+        consumers: &ConsumersByName<impl ConsumerProgress>,
+        context: &mut ExpiryContext,
     ) {
-        if id != context.last_expiry_query {
+        if id != context.last_query {
             return;
         }
         match (std::mem::take(&mut self.phase), result) {
@@ -196,10 +216,10 @@ impl ExpiryPlanner {
     }
 
     /// Ends a review that has changes, and returns its record. All checkpoints and commands have to be committed.
-    pub(crate) fn propose(
+    pub fn propose(
         &mut self,
-        consumers: &ConsumersByName,
-        context: &ConsumerContext,
+        consumers: &ConsumersByName<impl ConsumerProgress>,
+        context: &ExpiryContext,
     ) -> Option<ExpiryRecord> {
         let ExpiryPlannerPhase::Reviewed(review) = &mut self.phase else {
             return None;
@@ -221,22 +241,32 @@ impl ExpiryPlanner {
             self.phase = ExpiryPlannerPhase::Idle;
             return None;
         }
+        assert!(
+            record.cutoffs.includes(&self.record.cutoffs) || raftlog_planted::planted_bug().is_some(),
+            "cutoffs never decrease"
+        );
         self.proposed.merge(&record.cutoffs);
         self.phase = ExpiryPlannerPhase::Proposed;
         Some(record)
     }
 
-    /// Notes that the node has confirmed a checkpoint, which may be a proposal. Only a later request has a commit index that includes it.
-    pub(crate) fn checkpoint_committed(&mut self, context: &mut ConsumerContext) {
-        if matches!(self.phase, ExpiryPlannerPhase::Proposed) {
-            self.phase = ExpiryPlannerPhase::Idle;
+    /// Takes the answer to the last proposal of the epoch, and ignores it if that was a checkpoint.
+    pub fn answered(&mut self, outcome: ProposalOutcome, context: &mut ExpiryContext) {
+        if !matches!(self.phase, ExpiryPlannerPhase::Proposed) {
+            return;
+        }
+        self.phase = ExpiryPlannerPhase::Idle;
+        // Only a later request has the present rules, and a commit index that includes the new record.
+        context.request = None;
+        if outcome == ProposalOutcome::Committed {
             self.is_record_current = false;
-            context.expiry_request = None;
+        } else {
+            self.proposed.clone_from(&self.record.cutoffs);
         }
     }
 
     /// The next record before any cutoff moves. After a recovery, members may have higher cutoffs than the log.
-    fn successor(&self, request: &ExpiryReviewRequest, context: &ConsumerContext) -> ExpiryRecord {
+    fn successor(&self, request: &ExpiryReviewRequest, context: &ExpiryContext) -> ExpiryRecord {
         let mut record = self.record.with_rules(&request.rules);
         record.cutoffs.merge(&context.cutoffs);
         record.cutoffs.merge(&request.member_cutoffs);
@@ -248,8 +278,8 @@ impl ExpiryPlanner {
         &mut self,
         now: MonotonicTime,
         request: Arc<ExpiryReviewRequest>,
-        consumers: &ConsumersByName,
-        context: &mut ConsumerContext,
+        consumers: &ConsumersByName<impl ConsumerProgress>,
+        context: &mut ExpiryContext,
     ) {
         let is_due = |rule: &&ExpiryRule| self.has_rested(rule, request.time);
         let rules = request.rules.iter().filter(is_due).cloned().collect();
@@ -272,8 +302,8 @@ impl ExpiryPlanner {
         &mut self,
         now: MonotonicTime,
         mut review: ExpiryReview,
-        consumers: &ConsumersByName,
-        context: &mut ConsumerContext,
+        consumers: &ConsumersByName<impl ConsumerProgress>,
+        context: &mut ExpiryContext,
     ) {
         while let Some(rule) = review.rules.pop() {
             if let Some(schedule) = self.schedule(&rule, &review.request) {
@@ -364,14 +394,14 @@ impl ExpiryPlanner {
         })
     }
 
-    fn respond(&self, prefixes: Vec<v1::PrefixExpiry>, context: &mut ConsumerContext) {
-        emit(
-            ExpiryEffect::Respond(v1::ExpiryReviewResponse {
-                epoch: self.epoch,
+    fn respond(&self, prefixes: Vec<v1::PrefixExpiry>, context: &mut ExpiryContext) {
+        let epoch = self.epoch;
+        context
+            .effects
+            .push(ExpiryEffect::Respond(v1::ExpiryReviewResponse {
+                epoch,
                 prefixes,
-            }),
-            context,
-        );
+            }));
     }
 
     fn status(&self, request: &ExpiryReviewRequest, of_member: &ExpiryCutoffs) -> Vec<v1::PrefixExpiry> {

@@ -5,53 +5,49 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_consumer_model::settings::milliseconds;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryReviewRequest, ExpiryRule};
 use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
-use raftlog_time::UnixMicros;
+use raftlog_time::{UnixMicros, milliseconds};
 
-use super::query::{ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex};
-use crate::consumer::Consumer;
-use crate::consumer::views::unfinished::{FinishedBounds, UnfinishedOperationsView};
-
-pub(super) type ConsumersByName = BTreeMap<Arc<str>, Consumer>;
+use crate::consumers::{ConsumerProgress, ConsumersByName, FinishedBounds};
+use crate::query::{ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex};
 
 /// The operations of this many queues of a consumer are counted in the log. Each further queue counts as one operation.
 const COUNTED_RANGES_MAX: usize = 10_000;
 
 /// When the cutoff of a rule may move, in log time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct CutoffSchedule {
+pub(crate) struct CutoffSchedule {
     /// The end of the grace period.
-    pub(super) acts_at: UnixMicros,
+    pub(crate) acts_at: UnixMicros,
     /// The earliest time of the next move. It is not before `acts_at`.
-    pub(super) moves_at: UnixMicros,
+    pub(crate) moves_at: UnixMicros,
     /// The time between two moves.
-    pub(super) pace: Duration,
+    pub(crate) pace: Duration,
 }
 
 /// A higher cutoff for a prefix.
 #[derive(Debug)]
-pub(super) struct CutoffAdvance {
-    pub(super) prefix: String,
-    pub(super) cutoff: OperationIndex,
+pub(crate) struct CutoffAdvance {
+    pub(crate) prefix: String,
+    pub(crate) cutoff: OperationIndex,
     /// The number of operations that it adds.
-    pub(super) operations: u64,
+    pub(crate) operations: u64,
     /// How many of them each consumer has not finished.
-    pub(super) unfinished: Vec<(Arc<str>, u64)>,
+    pub(crate) unfinished: Vec<(Arc<str>, u64)>,
     /// The consumers at the beginning of the examination.
     bounds: BTreeMap<Arc<str>, FinishedBounds>,
 }
 
 /// The findings of an examination for the status.
 #[derive(Debug, Default)]
-pub(super) struct ExpiryOutlook {
-    pub(super) next_time: UnixMicros,
-    pub(super) next_operations: Option<u64>,
-    pub(super) hold: Option<v1::ExpiryHold>,
+pub(crate) struct ExpiryOutlook {
+    pub(crate) next_time: UnixMicros,
+    pub(crate) next_operations: Option<u64>,
+    pub(crate) hold: Option<v1::ExpiryHold>,
 }
 
 /// The operations that the query in progress is about.
@@ -74,52 +70,46 @@ enum ExaminationStage {
 }
 
 #[derive(Debug)]
-pub(super) struct RuleExamination {
-    pub(super) rule: ExpiryRule,
+pub(crate) struct RuleExamination {
+    pub(crate) rule: ExpiryRule,
     request: Arc<ExpiryReviewRequest>,
     schedule: CutoffSchedule,
     stage: ExaminationStage,
     /// The cutoff does not pass this index.
     through: OperationIndex,
     /// The schedules of the prefix need an examination too.
-    pub(super) has_schedules: bool,
-    pub(super) advance: CutoffAdvance,
-    pub(super) outlook: ExpiryOutlook,
+    pub(crate) has_schedules: bool,
+    pub(crate) advance: CutoffAdvance,
+    pub(crate) outlook: ExpiryOutlook,
 }
 
 impl CutoffAdvance {
     /// Whether no consumer has come to need an operation up to the cutoff since the examination began.
-    pub(super) fn is_still_safe(&self, consumers: &ConsumersByName) -> bool {
+    pub(crate) fn is_still_safe(&self, consumers: &ConsumersByName<impl ConsumerProgress>) -> bool {
         plant!(CutoffNotCheckedAgain, return true);
         consumers.iter().all(|(name, consumer)| {
             let before = self
                 .bounds
                 .get(name)
                 .map_or(OperationIndex::MAX, |bounds| bounds.lower());
-            UnfinishedOperationsView::of(consumer)
-                .bounds(&self.prefix)
-                .lower()
-                >= before.min(self.cutoff)
+            consumer.bounds(&self.prefix).lower() >= before.min(self.cutoff)
         })
     }
 }
 
 impl RuleExamination {
     /// Also returns the first query. The examination of schedules must only begin if their cutoff may move.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         rule: &ExpiryRule,
         cutoffs: &ExpiryCutoffs,
         schedule: CutoffSchedule,
         request: &Arc<ExpiryReviewRequest>,
-        consumers: &ConsumersByName,
+        consumers: &ConsumersByName<impl ConsumerProgress>,
     ) -> (Self, ExpiryQuery) {
         let cutoff = cutoffs.of_subject(rule.prefix());
-        let bounds = consumers.iter().map(|(name, consumer)| {
-            (
-                Arc::clone(name),
-                UnfinishedOperationsView::of(consumer).bounds(rule.prefix()),
-            )
-        });
+        let bounds = consumers
+            .iter()
+            .map(|(name, consumer)| (Arc::clone(name), consumer.bounds(rule.prefix())));
         let mut examination = Self {
             rule: rule.clone(),
             request: Arc::clone(request),
@@ -152,10 +142,10 @@ impl RuleExamination {
     }
 
     /// Takes the result of the last query. Returns the next query, or `None` at the end.
-    pub(super) fn proceed(
+    pub(crate) fn proceed(
         &mut self,
         result: ExpiryQueryResult,
-        consumers: &ConsumersByName,
+        consumers: &ConsumersByName<impl ConsumerProgress>,
     ) -> Option<ExpiryQuery> {
         if let ExpiryQueryResult::Span(span) = &result {
             self.has_schedules |= span.has_schedules && !self.rule.prefix().starts_with(SCHEDULE_PREFIX);
@@ -201,7 +191,7 @@ impl RuleExamination {
     }
 
     /// Whether the cutoff would have moved if the progress of consumers were stored.
-    pub(super) fn awaits_checkpoint(&self) -> bool {
+    pub(crate) fn awaits_checkpoint(&self) -> bool {
         let is_finished = |hold: &v1::ExpiryHold| {
             !hold.consumer.is_empty()
                 && self
@@ -333,14 +323,13 @@ impl RuleExamination {
     fn query_unfinished(
         &mut self,
         overdue: KeptOperationSpan,
-        consumers: &ConsumersByName,
+        consumers: &ConsumersByName<impl ConsumerProgress>,
     ) -> Option<ExpiryQuery> {
         let through = overdue.last_old?.index;
         let mut names = Vec::new();
         let mut lists = Vec::new();
         for (name, consumer) in consumers {
-            let view = UnfinishedOperationsView::of(consumer);
-            let mut ranges = view.ranges(&self.advance.prefix, self.advance.cutoff, through);
+            let mut ranges = consumer.unfinished(&self.advance.prefix, self.advance.cutoff, through);
             lists.push(ranges.by_ref().take(COUNTED_RANGES_MAX).collect());
             names.push((Arc::clone(name), ranges.count() as u64));
         }
