@@ -3,8 +3,7 @@
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::container::container_security;
-use super::executor::escape_variables;
+use super::container::{container_security, escape_variables};
 use super::meta::digest;
 use super::names::{self, CLIENT_PORT, PEER_PORT, VOLUME};
 use super::{extras, record};

@@ -10,10 +10,8 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::client_pod::{access_mount, access_variables, access_volume};
-use super::container::{container_security, variable};
-use super::executor::{
-    OptionalCliFlag, escape_variables, request_files, request_flags, request_sources, to_arguments,
-};
+use super::container::{container_security, escape_variables, variable};
+use super::executor::{OptionalCliFlag, request_files, request_flags, request_sources, to_arguments};
 use super::meta::{KubeAppComponent, REVISION, digest, metadata, selector, template_metadata};
 use super::names::{self, CLIENT_PORT, CONSUMER_PORT};
 use super::placement::PodPlacement;

@@ -26,3 +26,8 @@ pub(super) fn flag_bytes(quantity: &str) -> String {
 pub(super) fn variable(name: &str, value: &str) -> Value {
     json!({"name": name, "value": value})
 }
+
+/// Escapes `$`: Kubernetes would replace `$(NAME)` by the value of a variable.
+pub(super) fn escape_variables(text: &str) -> String {
+    text.replace('$', "$$")
+}

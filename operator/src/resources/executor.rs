@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::container::{flag_bytes, variable};
-use super::pod::ReplicatorDefaults;
+use super::container::{escape_variables, flag_bytes, variable};
+use super::pod_defaults::ReplicatorDefaults;
 use super::state_machine;
 use crate::crd::duration::DurationText;
 use crate::crd::executor::{ExecutorRetrySpec, ExecutorSpec, HttpExecutorSpec, IdempotencyKeyFormatSpec};
@@ -244,11 +244,6 @@ fn history_variables(history: &HistoryRetentionSpec) -> Vec<Value> {
     .into_iter()
     .filter_map(|(name, value)| Some(variable(name, &value?)))
     .collect()
-}
-
-/// Escapes `$`: Kubernetes would replace `$(NAME)` by the value of a variable.
-pub(super) fn escape_variables(text: &str) -> String {
-    text.replace('$', "$$")
 }
 
 #[cfg(test)]

@@ -6,9 +6,8 @@
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::container::variable;
-use super::executor::escape_variables;
-use super::pod::ReplicatorDefaults;
+use super::container::{escape_variables, variable};
+use super::pod_defaults::ReplicatorDefaults;
 use super::{extras, names};
 use crate::crd::RaftCluster;
 use crate::crd::expiry::ExpiryRuleSpec;

@@ -10,7 +10,7 @@ use super::names::{
     self, CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT, VOLUME,
 };
 use super::placement::PodPlacement;
-use super::pod_defaults::PodDefaultsVersion;
+use super::pod_defaults::{PodDefaultsVersion, ReplicatorDefaults};
 use super::requests::{self, ResourceRequests};
 use super::stopping::{grace_seconds, replicator_lingers_seconds, state_machine_grace_seconds};
 use super::{bootstrap, executor, extras, http_api, state_machine, tls};
@@ -47,16 +47,6 @@ pub struct PinnedPodSettings {
     pub ends_retain_all: bool,
     /// The defaults that the settings of its replicators are written for.
     pub replicator: ReplicatorDefaults,
-}
-
-/// The defaults of a version of the replicator. A replicator of 0.5.0 acts alike with the settings for both.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplicatorDefaults {
-    /// Those of 0.5.0, with the settings that its operator writes: `log` unless the spec names an executor, and no default `--execute-on`.
-    /// Its nodes get the rules of expiry in a variable.
-    Released,
-    /// Those of this version.
-    Current,
 }
 
 impl PinnedPodSettings {

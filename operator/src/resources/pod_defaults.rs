@@ -55,6 +55,16 @@ impl PodDefaultsVersion {
     }
 }
 
+/// The defaults of a version of the replicator. A replicator of 0.5.0 acts alike with the settings for both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplicatorDefaults {
+    /// Those of 0.5.0, with the settings that its operator writes: `log` unless the spec names an executor, and no default `--execute-on`.
+    /// Its nodes get the rules of expiry in a variable.
+    Released,
+    /// Those of this version.
+    Current,
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -281,7 +281,7 @@ mod tests {
     use raftlog_tls::ca::CertificatePurpose;
 
     use super::super::pod::{self, PinnedPodSettings};
-    use super::super::pod_defaults::PodDefaultsVersion;
+    use super::super::pod_defaults::{PodDefaultsVersion, ReplicatorDefaults};
     use super::super::tests::{cluster, images};
     use super::*;
     use crate::ca::CertificateWithKey;
@@ -293,7 +293,7 @@ mod tests {
             certificates: true,
             http_api: true,
             ends_retain_all: false,
-            replicator: crate::resources::pod::ReplicatorDefaults::Current,
+            replicator: ReplicatorDefaults::Current,
         };
         pod::template_with(&cluster(spec), &images(), kept)
     }

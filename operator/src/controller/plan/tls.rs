@@ -9,7 +9,8 @@ use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::tls::{members, needs_certificates, target_mode};
 use crate::resources::bootstrap::RestoreContainerStage;
 use crate::resources::feature_levels::{MemberContainerKind, has_released_defaults};
-use crate::resources::pod::{self, PinnedPodSettings, ReplicatorDefaults, revision};
+use crate::resources::pod::{self, PinnedPodSettings, revision};
+use crate::resources::pod_defaults::ReplicatorDefaults;
 use crate::resources::tls::has_certificates;
 use crate::resources::{DesiredKubeObject, tls};
 

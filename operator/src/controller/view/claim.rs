@@ -6,7 +6,7 @@ use kube::ResourceExt as _;
 use raftlog_net::home::NamespacedRaftClusterName;
 use serde::{Deserialize, Serialize};
 
-use super::container::seconds_since;
+use super::age::seconds_since;
 use crate::quantity::bytes;
 use crate::resources::meta::{CLUSTER_ID, HOME, KEPT, LARGEST_REQUEST};
 use crate::text::excerpt;

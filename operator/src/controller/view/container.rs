@@ -1,11 +1,10 @@
 //! Problems of a pod's containers.
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
 use raftlog_process::exit::{FAILED, USAGE};
 
 use super::memory::oom_message;
+use super::termination::last_termination;
 use crate::text::excerpt;
 
 /// Why a pod does not run, as Kubernetes reports it.
@@ -66,12 +65,6 @@ fn field_hint(container: &str, error: &str) -> &'static str {
     }
 }
 
-/// The latest termination of the container.
-pub(super) fn last_termination(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
-    let mut states = status.state.iter().chain(&status.last_state);
-    states.find_map(|state| state.terminated.as_ref())
-}
-
 /// Why a container has crashed: a lack of memory, or else its last line, if Kubernetes keeps it.
 pub(in crate::controller) fn cause_of_end(container: &str, end: &ContainerStateTerminated) -> Option<String> {
     oom_message(container, end).or_else(|| {
@@ -84,13 +77,6 @@ pub(in crate::controller) fn cause_of_end(container: &str, end: &ContainerStateT
             return Some(format!("ended with exit code {}: see its log", end.exit_code));
         }
         Some(last.to_owned())
-    })
-}
-
-/// Time since `then`; 0 if that is unknown or in the future.
-pub(super) fn seconds_since(then: Option<&Time>, now: Timestamp) -> i64 {
-    then.map_or(0, |then| {
-        now.as_second().saturating_sub(then.0.as_second()).max(0)
     })
 }
 

@@ -85,17 +85,6 @@ pub fn pointer_to_error(pod: &str) -> String {
     format!("run kubectl logs {pod} --container replicator for the error")
 }
 
-/// The status without the error of a snapshot, which may be that of the state machine, and which the node repeats in its `reason`.
-pub(super) fn without_snapshot_error(mut status: NodeStatus) -> NodeStatus {
-    if let Some(failure) = &mut status.snapshot_failure
-        && !failure.message.is_empty()
-    {
-        let error = std::mem::take(&mut failure.message);
-        status.reason = status.reason.replace(&error, "see its log");
-    }
-    status
-}
-
 /// Whether the pod's replicator is connected and its state machine, if any, is ready.
 pub fn can_execute(pod: &ObservedKubePod) -> bool {
     let connected = pod.node.as_ref().and_then(member::replicator).is_some();
@@ -106,28 +95,4 @@ pub fn can_execute(pod: &ObservedKubePod) -> bool {
 fn next_operation(status: &NodeStatus) -> Option<u64> {
     let executed = status.replicator.as_ref()?.executed_index;
     (executed < status.commit_index).then(|| executed.saturating_add(1))
-}
-
-#[cfg(test)]
-mod tests {
-    use raftlog_proto::v1::SnapshotFailure;
-
-    use super::*;
-
-    #[test]
-    fn the_error_of_a_snapshot_is_also_removed_from_the_reason() {
-        let status = NodeStatus {
-            reason: "no leader; its snapshots fail after 3 attempts: a secret".into(),
-            snapshot_failure: Some(SnapshotFailure {
-                message: "a secret".into(),
-                attempts: 3,
-            }),
-            ..NodeStatus::default()
-        };
-        let shown = format!("{:?}", without_snapshot_error(status));
-        assert!(
-            !shown.contains("secret") && shown.contains("no leader"),
-            "{shown}"
-        );
-    }
 }

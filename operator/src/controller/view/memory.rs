@@ -4,7 +4,8 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 
-use super::container::{last_termination, seconds_since};
+use super::age::seconds_since;
+use super::termination::last_termination;
 use crate::resources::{bootstrap, state_machine};
 
 /// The kubelet's reason for an OOM kill, and the reason in conditions and Events.

@@ -1,5 +1,6 @@
 //! The state of one cluster at one moment: the fields of API objects and node statuses that decisions depend on.
 
+mod age;
 pub mod claim;
 pub mod container;
 pub mod executor;
@@ -14,8 +15,10 @@ pub mod raft;
 pub mod restarts;
 pub mod restore;
 pub mod results;
+mod snapshot_error;
 pub mod state_machine;
 pub mod stateful_set;
+mod termination;
 pub mod tls;
 
 use std::collections::BTreeMap;

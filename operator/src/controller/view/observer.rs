@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::ObservedRaftCluster;
+use super::age::seconds_since;
 use super::claim::{LostKubeNode, ObservedVolumeClaim};
-use super::container::seconds_since;
 use super::memory::OomKill;
 use super::pod::ObservedKubePod;
 use super::stateful_set::ObservedStatefulSet;

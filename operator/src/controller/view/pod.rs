@@ -6,10 +6,11 @@ use kube::ResourceExt as _;
 use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_proto::v1::{Member, NodeStatus};
 
-use super::container::{PodProblem, container_problem, seconds_since};
-use super::executor::without_snapshot_error;
+use super::age::seconds_since;
+use super::container::{PodProblem, container_problem};
 use super::files::PodFilesDigestAnnotation;
 use super::restore::RestoreContainerOutcome;
+use super::snapshot_error::without_snapshot_error;
 use super::state_machine::ObservedStateMachineContainer;
 use super::tls::tls_report;
 use crate::ca::NodeTlsReport;

@@ -4,8 +4,10 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod}
 use k8s_openapi::jiff::Timestamp;
 use raftlog_proto::v1::NodeStatus;
 
-use super::container::{PodProblem, container_problem, last_termination, seconds_since};
+use super::age::seconds_since;
+use super::container::{PodProblem, container_problem};
 use super::memory::OOM_KILLED;
+use super::termination::last_termination;
 use crate::resources::state_machine::NAME;
 use crate::text::excerpt;
 

@@ -4,6 +4,7 @@ use super::*;
 use crate::controller::plan::fields::{FIELDS_LOST, complete, next, removed};
 use crate::resources::fields::SpecFieldPresenceRecord;
 use crate::resources::meta::CONFIRM_LOST_FIELDS;
+use crate::resources::pod_defaults::ReplicatorDefaults;
 use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 
 const ALL: &str = "replicator: {retention: {all: true}}";
@@ -205,7 +206,7 @@ fn only_images_of_the_last_release_have_the_template_of_its_operator() {
             restore: resources::bootstrap::RestoreContainerStage::Finished,
             http_api: true,
             ends_retain_all: retains_all == Some(false),
-            replicator: pod::ReplicatorDefaults::Released,
+            replicator: ReplicatorDefaults::Released,
         };
         let template = pod::template_with(&world.cluster, &world.images, released);
         run(&mut world, template);
@@ -244,7 +245,7 @@ fn pods_of_a_released_operator_get_the_variables_only_if_they_retain_everything(
         restore: resources::bootstrap::RestoreContainerStage::Finished,
         http_api: true,
         ends_retain_all: false,
-        replicator: pod::ReplicatorDefaults::Released,
+        replicator: ReplicatorDefaults::Released,
     };
     let template = pod::template_with(&world.cluster, &world.images, released);
     run(&mut world, template);

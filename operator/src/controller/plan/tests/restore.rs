@@ -4,7 +4,7 @@ use super::*;
 use crate::controller::view::restore::RestoreContainerOutcome;
 use crate::resources::bootstrap::RestoreContainerStage;
 use crate::resources::pod::PinnedPodSettings;
-use crate::resources::pod_defaults::PodDefaultsVersion;
+use crate::resources::pod_defaults::{PodDefaultsVersion, ReplicatorDefaults};
 use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 
 const SPEC: &str = "replicas: 3\nbootstrap: {archive: {url: 's3://backups'}}";
@@ -73,7 +73,7 @@ fn pods_that_a_released_operator_restored_do_not_restart() {
         restore: RestoreContainerStage::Leftover,
         http_api: false,
         ends_retain_all: false,
-        replicator: pod::ReplicatorDefaults::Released,
+        replicator: ReplicatorDefaults::Released,
     };
     let released = pod::template_with(&world.cluster, &world.images, kept);
     let revision = pod::revision(&released).map(str::to_owned);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::controller::view::stateful_set::ObservedStatefulSet;
-use crate::resources::pod_defaults::{self, PodDefaultsVersion};
+use crate::resources::pod_defaults::{self, PodDefaultsVersion, ReplicatorDefaults};
 
 #[test]
 fn a_failed_rollout_stops_and_restores_the_last_good_template() {
@@ -260,7 +260,7 @@ fn pods_of_a_released_operator_get_the_http_api_when_they_restart_anyway() {
         restore: resources::bootstrap::RestoreContainerStage::Finished,
         http_api: false,
         ends_retain_all: false,
-        replicator: pod::ReplicatorDefaults::Released,
+        replicator: ReplicatorDefaults::Released,
     };
     let before = pod::template_with(&world.cluster, &world.images, released);
     let revision = pod::revision(&before).map(str::to_owned);
