@@ -1,6 +1,6 @@
 // The options of an append, which both the append and the checks of its arguments read.
 
-import type { CallOptions } from "./cluster.js";
+import type { CallOptions } from "./options.js";
 
 export interface AppendOptions extends CallOptions {
   /** Append only if no operation with each subject has a higher index, usually `searchedThrough` of a read. 0: if it was never used. */

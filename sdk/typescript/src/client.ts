@@ -1,8 +1,9 @@
 import { append, type Appended, toAppended } from "./append.js";
 import type { AppendOptions } from "./append-options.js";
-import { type CallOptions, type ClientOptions, Cluster } from "./cluster.js";
+import { Cluster } from "./cluster.js";
 import { AppendError } from "./errors.js";
 import type { NewOperation } from "./operation.js";
+import type { CallOptions, ClientOptions } from "./options.js";
 import { follow, followBatches, read, subjects } from "./read.js";
 import type { Batch, Followed, FollowOptions, History, Selection, SubjectPage, SubjectQuery } from "./read.js";
 import { scheduleCancellation, scheduled, scheduleSubject, type ScheduleTime } from "./schedule-operations.js";

@@ -1,6 +1,6 @@
 // Reads certificates and tokens from files, and follows their changes.
 
-import type { Logger } from "./cluster.js";
+import type { Logger } from "./options.js";
 import { requireBuiltin } from "./runtime.js";
 
 const SECRET = /-----BEGIN|^\s*eyJ/;

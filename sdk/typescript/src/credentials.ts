@@ -1,7 +1,7 @@
 // Decides how a client reaches the nodes: with the credentials that the program gives, with those of the pod's volume, or without any.
 
-import type { ClientOptions, Fetch, Logger } from "./cluster.js";
 import { followFiles } from "./credential-files.js";
+import type { ClientOptions, Fetch, Logger } from "./options.js";
 import { tlsFetch } from "./tls-fetch.js";
 import { findVolume } from "./volume.js";
 

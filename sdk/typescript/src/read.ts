@@ -1,10 +1,11 @@
 // Reads, follows and lists. Each continues at any node, and never passes off a part of the log as all of it.
 
 import { now } from "./clock.js";
-import { aborted, Attempts, type CallOptions, type Cluster, Limit, type Request, sleep } from "./cluster.js";
+import { aborted, Attempts, type Cluster, Limit, type Request, sleep } from "./cluster.js";
 import { Failure, refusal } from "./failure.js";
 import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation, type WireOperation } from "./operation.js";
+import type { CallOptions } from "./options.js";
 
 /** Operations that have one of the subjects or prefixes. Without both fields, all operations. */
 export interface Filter {

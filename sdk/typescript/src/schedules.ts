@@ -1,6 +1,7 @@
 // The list of pending schedules.
 
-import type { CallOptions, Cluster } from "./cluster.js";
+import type { Cluster } from "./cluster.js";
+import type { CallOptions } from "./options.js";
 
 /** A schedule that has neither fired nor been cancelled. */
 export interface PendingSchedule {

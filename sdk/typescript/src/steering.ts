@@ -1,7 +1,8 @@
 // The calls that pause and resume a consumer, deliver a subject again, and tell how far each consumer is with a subject.
 
-import type { CallOptions, Cluster, Request } from "./cluster.js";
+import type { Cluster, Request } from "./cluster.js";
 import { parseDuration } from "./consumer.js";
+import type { CallOptions } from "./options.js";
 
 /** Times are in RFC 3339. */
 export interface ConsumerStatus {

@@ -1,8 +1,8 @@
 // A `fetch` over node:https, because the global one takes neither a CA nor a certificate. It follows no redirect.
 
 import { AddressOrder } from "./address-order.js";
-import type { ClientOptions, Fetch, Logger } from "./cluster.js";
 import { followFiles } from "./credential-files.js";
+import type { ClientOptions, Fetch, Logger } from "./options.js";
 import { requireBuiltin } from "./runtime.js";
 
 type Agent = import("node:https").Agent;

@@ -1,5 +1,5 @@
 import { now } from "./clock.js";
-import type { Logger } from "./cluster.js";
+import type { Logger } from "./options.js";
 
 const LINES_PER_PERIOD = 10;
 const PERIOD = 10_000;
