@@ -9,7 +9,6 @@ from datetime import datetime
 
 from . import _append, _consumers, _query, _schedules, _subjects
 from ._asyncio_loop import running_loop
-from ._batches import Submission
 from ._cluster import Cluster
 from ._consumers import ConsumerSettings, Start
 from ._credentials import Credentials
@@ -19,8 +18,8 @@ from ._logger import Logger
 from ._reader import Reader, read_request, watch_request
 from ._schedules import PendingSchedule, SchedulePage
 from ._shared import DEFAULT_TIMEOUT, Shared
-from ._traces import Traces
-from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage, to_time
+from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._watch_position import WatchPosition
 from ._worker import DRAIN, Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
@@ -51,8 +50,7 @@ class AsyncClient:
         logger: Logger | None = None,
         traces: bool = False,
     ) -> None:
-        self._traces = Traces() if traces else None
-        self._shared = Shared(addresses, credentials, timeout, logger)
+        self._shared = Shared(addresses, credentials, timeout, logger, traces=traces)
         weakref.finalize(self, self._shared.close).atexit = False
 
     async def __aenter__(self) -> AsyncClient:
@@ -103,12 +101,8 @@ class AsyncClient:
         Raises an `AppendError`, whose type says whether the operations were appended. If the call is cancelled, that
         is unknown. Nothing is sent again after the call has ended.
         """
-        message, size = _append.prepare(operations, conditions, idempotency_key)
-        loop = running_loop()
-        submission = Submission(message, size, wait, loop.time() + self._shared.limit(timeout))
-        if self._traces:
-            self._traces.attach(submission)
-        return await _append.append(self._shared.sender(loop), submission)
+        submission = self._shared.submission(operations, conditions, idempotency_key, wait=wait, timeout=timeout)
+        return await _append.append(self._shared.sender(running_loop()), submission)
 
     async def read(
         self,
@@ -238,7 +232,7 @@ class AsyncClient:
         appended = await self.append_all(
             [setting], conditions=conditions, idempotency_key=idempotency_key, timeout=timeout
         )
-        return PendingSchedule(operation.subject, name, to_time(appended.due_time_micros), appended.first_index)
+        return _schedules.pending(operation.subject, name, appended)
 
     async def schedule_next(
         self,
@@ -327,7 +321,7 @@ class AsyncClient:
         `Error` if the cluster refuses it, as with `NO_SUCH_CONSUMER`, `CONSUMER_DIFFERS` or `FORBIDDEN`.
         """
         declaration = _consumers.declaration(name, settings)
-        handlers = Tasks(handler, self._traces)
+        handlers = Tasks(handler, self._shared.traces)
         worker = Worker(self._shared, declaration, handlers, concurrency, lease_operations, stop, drain)
         await worker.run(running_loop())
 
@@ -408,28 +402,12 @@ class AsyncClient:
         return self._shared.sender(running_loop()).cluster
 
 
-class AsyncWatch:
+class AsyncWatch(WatchPosition):
     """Operations in the order of the log. Its stream is closed at the end of `async with`, or when it is dropped."""
 
     def __init__(self, client: AsyncClient, reader: Reader) -> None:
+        super().__init__(reader)
         self._client = client
-        self._reader = reader
-        weakref.finalize(self, reader.close).atexit = False
-
-    @property
-    def resume_token(self) -> str | None:
-        """Continues after the last operation that this watch has returned, also in another process."""
-        return self._reader.resume_token
-
-    @property
-    def expired_through(self) -> int:
-        """As in `History`. It is known once the watch has returned something, or has ended."""
-        return self._reader.expired_through
-
-    @property
-    def expiry_checksum(self) -> int:
-        """As in `History`."""
-        return self._reader.expiry_checksum
 
     def __aiter__(self) -> AsyncWatch:
         return self
@@ -438,7 +416,7 @@ class AsyncWatch:
         while not self._reader.is_exhausted:
             if operation := self._reader.take():
                 return operation
-            await self._reader.receive(self._client._shared.sender(running_loop()).cluster)
+            await self._reader.receive(self._client._cluster())
         raise StopAsyncIteration
 
     async def batches(self) -> AsyncIterator[Batch]:

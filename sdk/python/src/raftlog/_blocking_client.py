@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 
 from . import _append, _consumers, _process, _query, _schedules, _subjects
-from ._batches import Sender, Submission
+from ._batches import Sender
 from ._clock import monotonic
 from ._consumers import ConsumerSettings, Start
 from ._credentials import Credentials
@@ -20,8 +20,8 @@ from ._retry import TIMED_OUT
 from ._schedules import PendingSchedule, SchedulePage
 from ._shared import DEFAULT_TIMEOUT, Shared
 from ._thread_loop import Signal, ThreadLoop
-from ._traces import Traces
-from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage, to_time
+from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._watch_position import WatchPosition
 from ._worker import DRAIN, Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
@@ -71,8 +71,7 @@ class Client:
         logger: Logger | None = None,
         traces: bool = False,
     ) -> None:
-        self._traces = Traces() if traces else None
-        self._shared = Shared(addresses, credentials, timeout, logger)
+        self._shared = Shared(addresses, credentials, timeout, logger, traces=traces)
         weakref.finalize(self, self._shared.close).atexit = False
 
     def _run(
@@ -150,12 +149,8 @@ class Client:
         timeout: Duration | None = None,
     ) -> Appended:
         """Appends operations atomically and at most once, see `AsyncClient.append_all`."""
-        message, size = _append.prepare(operations, conditions, idempotency_key)
-        timeout = self._shared.limit(timeout)
-        submission = Submission(message, size, wait, monotonic() + timeout)
-        if self._traces:
-            self._traces.attach(submission)
-        return self._run(lambda sender: _append.append(sender, submission), timeout, appends=True)
+        submission = self._shared.submission(operations, conditions, idempotency_key, wait=wait, timeout=timeout)
+        return self._run(lambda sender: _append.append(sender, submission), self._shared.limit(timeout), appends=True)
 
     def read(
         self,
@@ -250,7 +245,7 @@ class Client:
         """Has the cluster append an operation later, exactly once, see `AsyncClient.set_schedule`."""
         setting = _schedules.scheduled(operation, name, after=after, at=at)
         appended = self.append_all([setting], conditions=conditions, idempotency_key=idempotency_key, timeout=timeout)
-        return PendingSchedule(operation.subject, name, to_time(appended.due_time_micros), appended.first_index)
+        return _schedules.pending(operation.subject, name, appended)
 
     def schedule_next(
         self,
@@ -323,7 +318,7 @@ class Client:
         Handlers run on up to `concurrency` threads. They are not interrupted: a slow one looks at `Delivery.cancelled`.
         """
         declaration = _consumers.declaration(name, settings)
-        handlers = Threads(handler, self._traces)
+        handlers = Threads(handler, self._shared.traces)
         worker = Worker(self._shared, declaration, handlers, concurrency, lease_operations, stop, drain)
         try:
             self._run(lambda sender: worker.run(sender.cluster.loop), self._shared.limit(None), reads=True)
@@ -414,28 +409,12 @@ class Client:
         return self._run(lambda sender: _consumers.of_subject(sender.cluster, subject, limit), limit)
 
 
-class Watch:
+class Watch(WatchPosition):
     """Operations in the order of the log. Its stream is closed at the end of `with`, or when it is dropped."""
 
     def __init__(self, client: Client, reader: Reader) -> None:
+        super().__init__(reader)
         self._client = client
-        self._reader = reader
-        weakref.finalize(self, reader.close).atexit = False
-
-    @property
-    def resume_token(self) -> str | None:
-        """Continues after the last operation that this watch has returned, also in another process."""
-        return self._reader.resume_token
-
-    @property
-    def expired_through(self) -> int:
-        """As in `History`. It is known once the watch has returned something, or has ended."""
-        return self._reader.expired_through
-
-    @property
-    def expiry_checksum(self) -> int:
-        """As in `History`."""
-        return self._reader.expiry_checksum
 
     def __iter__(self) -> Watch:
         return self

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 
 from . import _subjects
 from ._cluster import Cluster
-from ._types import Duration, NewOperation, to_bytes, to_micros, to_time
+from ._types import Appended, Duration, NewOperation, to_bytes, to_micros, to_time
 from .v1.operation_log_pb2 import SCHEDULE_LISTING_BY_PREFIX, SCHEDULE_LISTING_BY_SUBJECT, ListSubjectsRequest
 
 PREFIX = "$schedule/"
@@ -55,6 +55,11 @@ def scheduled(
 def schedule_cancellation(subject: str, name: str) -> NewOperation:
     """An operation for `append_all` that does what `cancel_schedule` does, atomically with other operations."""
     return NewOperation(b'{"cancel":true}', subject_of(subject, name))
+
+
+def pending(subject: str, name: str, appended: Appended) -> PendingSchedule:
+    """The schedule that an append of one `scheduled` operation has set."""
+    return PendingSchedule(subject, name, to_time(appended.due_time_micros), appended.first_index)
 
 
 def subject_of(subject: str, name: str) -> str:

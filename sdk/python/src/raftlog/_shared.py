@@ -5,15 +5,17 @@ from __future__ import annotations
 import logging
 import math
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
-from . import _process, _volume
-from ._batches import Sender
+from . import _append, _process, _volume
+from ._batches import Sender, Submission
+from ._clock import monotonic
 from ._cluster import Cluster, parse_addresses
 from ._credentials import Credentials, Files
 from ._logger import Logger
 from ._loop import Loop
-from ._types import Duration, to_seconds
+from ._traces import Traces
+from ._types import Duration, NewOperation, to_seconds
 
 DEFAULT_TIMEOUT = 15.0
 # gRPC cannot express an unlimited time.
@@ -24,8 +26,15 @@ class Shared:
     """Any thread may use it. It has no lock, which a fork or a finalizer could find taken."""
 
     def __init__(
-        self, addresses: str | Iterable[str], credentials: Credentials | None, timeout: Duration, logger: Logger | None
+        self,
+        addresses: str | Iterable[str],
+        credentials: Credentials | None,
+        timeout: Duration,
+        logger: Logger | None,
+        *,
+        traces: bool,
     ) -> None:
+        self.traces = Traces() if traces else None
         self.logger = logger or logging.getLogger("raftlog")
         self._addresses, schemes = parse_addresses(addresses)
         volume = None if "http://" in schemes else _volume.find(credentials)
@@ -42,6 +51,22 @@ class Shared:
         if math.isnan(seconds):
             raise ValueError("the timeout is not a number: give it in seconds, or as a timedelta")
         return min(seconds, TIMEOUT_MAX)
+
+    def submission(
+        self,
+        operations: Iterable[NewOperation],
+        conditions: Mapping[str, int] | None,
+        idempotency_key: str | None,
+        *,
+        wait: bool,
+        timeout: Duration | None,
+    ) -> Submission:
+        """Checks an append and starts its time. It must run in the caller's thread or task, whose context it takes."""
+        message, size = _append.prepare(operations, conditions, idempotency_key)
+        submission = Submission(message, size, wait, monotonic() + self.limit(timeout))
+        if self.traces:
+            self.traces.attach(submission)
+        return submission
 
     def sender(self, loop: Loop, owner: object = None) -> Sender:
         """The sender of the current loop. One with an `owner` has connections of its own, until `release`."""
