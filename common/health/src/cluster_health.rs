@@ -211,7 +211,8 @@ impl<'a> ClusterHealth<'a> {
         let old =
             (leader.feature_level_max <= level).then_some(FeatureLevelLagReason::OldLeader(leader.node));
         let wait = leader.feature_level_wait.as_ref();
-        wait.map(|wait| FeatureLevelLagReason::Wait(wait, VersionRollbackFeasibility::of(self, level)))
+        let rollback = || VersionRollbackFeasibility::of(self.configuration, &self.members, level);
+        wait.map(|wait| FeatureLevelLagReason::Wait(wait, rollback()))
             .or(old)
     }
 

@@ -3,9 +3,9 @@
 
 use std::fmt;
 
-use raftlog_proto::v1::NodeStatus;
+use raftlog_proto::v1::{Member, NodeStatus};
 
-use crate::{cluster_health::ClusterHealth, member, words};
+use crate::{member, words};
 
 /// Whether a version that supports only the cluster's feature level can read the directories of all replicators. It is shown as a clause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,12 +24,13 @@ pub enum VersionRollbackFeasibility {
 }
 
 impl VersionRollbackFeasibility {
-    pub(crate) fn of(health: &ClusterHealth<'_>, cluster_level: u32) -> Self {
+    /// Judges the members of `configuration` by the statuses that they have given.
+    pub(crate) fn of(configuration: &[Member], statuses: &[&NodeStatus], cluster_level: u32) -> Self {
         let mut unchecked = Vec::new();
         let mut nodes = Vec::new();
         let mut level = cluster_level;
-        for member in health.configuration {
-            let status = health.members.iter().find(|it| it.member_id == member.member_id);
+        for member in configuration {
+            let status = statuses.iter().find(|it| it.member_id == member.member_id);
             match status.copied().and_then(directory_level) {
                 None => unchecked.push(member.node),
                 Some(needed) if needed > cluster_level => {
