@@ -6,6 +6,7 @@ mod append_parts;
 mod codec;
 #[cfg(feature = "grpc")]
 pub mod error;
+mod executor_kind;
 #[cfg(feature = "grpc")]
 pub mod http2;
 #[cfg(feature = "grpc")]
@@ -14,6 +15,8 @@ mod outcomes;
 pub mod rate;
 pub mod reason;
 pub mod schedule;
+
+pub use executor_kind::ReportedExecutorKind;
 
 /// Package `raftlog.v1`: messages, clients and servers.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]

@@ -4,6 +4,7 @@
 //! A record is only a name. A delivered operation stays delivered, so the newest record counts for every target, and an outdated record
 //! only causes repeats.
 
+use raftlog_proto::ReportedExecutorKind;
 use raftlog_proto::v1::NodeStatus;
 
 /// The content of each record.
@@ -29,8 +30,8 @@ impl DeliveryExecutorKind {
     /// Its name in `--executor`.
     pub fn kind(self) -> &'static str {
         match self {
-            Self::Http => "http",
-            Self::Exec => "exec",
+            Self::Http => ReportedExecutorKind::Http.name(),
+            Self::Exec => ReportedExecutorKind::Exec.name(),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! never has them. A limited client could ask without its identity, so while any rule has prefixes, the same clients alone get the hashes:
 //! see [`AccessGuard::hides_operations_from`].
 
+use raftlog_proto::ReportedExecutorKind;
 use raftlog_proto::v1::{ExecutorStatus, NodeStatus};
 use serde_json::Value;
 
@@ -84,7 +85,7 @@ impl StatusRedaction {
     /// Redacts the status of an executor.
     pub fn apply_to_executor(self, status: &mut ExecutorStatus) {
         // The executor `log` fails only with errors of the system about standard output.
-        if !self.hides_messages || status.kind == "log" {
+        if !self.hides_messages || status.known_kind() == Some(ReportedExecutorKind::Log) {
             return;
         }
         // A name may be the key of a map, which comes from an operation.

@@ -4,7 +4,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use raftlog_proto::v1::{NodeStatus, RetentionCap};
+use raftlog_proto::ReportedExecutorKind;
+use raftlog_proto::v1::{ExecutorStatus, NodeStatus, RetentionCap};
 
 /// Why a learner is promoted only by force.
 #[derive(Debug, PartialEq, Eq)]
@@ -77,8 +78,7 @@ fn short_history(learner: &NodeStatus, voters: &[&NodeStatus]) -> Option<Learner
 }
 
 struct ReplicatorSettings<'a> {
-    executor: &'a str,
-    on_leader: bool,
+    executor: &'a ExecutorStatus,
     retention: ReportedRetention,
 }
 
@@ -101,22 +101,18 @@ impl<'a> ReplicatorSettings<'a> {
                 .cap
                 .map_or(ReportedRetention::Drops, ReportedRetention::Cap)
         };
-        Some(Self {
-            executor: &executor.kind,
-            on_leader: executor.on_leader,
-            retention,
-        })
+        Some(Self { executor, retention })
     }
 
     /// For each difference, the setting of this learner and that of the voter. `needs_history` says that the cluster has schedules or
     /// expiry, which a voter that drops events would turn off.
     fn differences(&self, voter: &Self, needs_history: bool) -> Vec<(String, String)> {
         let mut differences = Vec::new();
-        let delivers_nothing = |settings: &Self| matches!(settings.executor, "none" | "log");
-        if self.executor != voter.executor && !(delivers_nothing(self) && delivers_nothing(voter)) {
+        let both_deliver_nothing = self.executor.delivers_nothing() && voter.executor.delivers_nothing();
+        if self.executor.kind != voter.executor.kind && !both_deliver_nothing {
             differences.push((self.executor_phrase(), voter.executor_phrase()));
         }
-        if self.on_leader != voter.on_leader {
+        if self.executor.on_leader != voter.executor.on_leader {
             differences.push((self.placement_flag(), voter.placement_flag()));
         }
         let is_alike = match (self.retention, voter.retention) {
@@ -131,14 +127,18 @@ impl<'a> ReplicatorSettings<'a> {
     }
 
     fn executor_phrase(&self) -> String {
-        match self.executor {
-            "log" => "the default executor (log)".to_owned(),
-            kind => format!("--executor {kind}"),
+        match self.executor.known_kind() {
+            Some(ReportedExecutorKind::Log) => "the default executor (log)".to_owned(),
+            _ => format!("--executor {}", self.executor.kind),
         }
     }
 
     fn placement_flag(&self) -> String {
-        let placement = if self.on_leader { "leader" } else { "every-node" };
+        let placement = if self.executor.on_leader {
+            "leader"
+        } else {
+            "every-node"
+        };
         format!("--execute-on {placement}")
     }
 }

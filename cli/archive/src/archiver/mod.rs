@@ -21,6 +21,7 @@ use std::{
 
 use futures::{FutureExt as _, future::FusedFuture};
 use raftlog_model::feature::FeatureLevel;
+use raftlog_proto::ReportedExecutorKind;
 use raftlog_time::ExponentialBackoff;
 use tokio::{
     sync::{Mutex, Notify, watch},
@@ -214,8 +215,9 @@ impl<S> ArchiverSession<'_, S> {
             return true;
         };
         let read = crate::snapshot::read_manifest(self.store, self.cluster, newest).await;
-        read.ok()
-            .is_none_or(|(_, manifest)| manifest.executor == "state-machine")
+        read.ok().is_none_or(|(_, manifest)| {
+            ReportedExecutorKind::from_name(&manifest.executor) == Some(ReportedExecutorKind::StateMachine)
+        })
     }
 
     /// Creates the next object of a chain, and continues after it, or else after the object that has its name. Returns that head.

@@ -7,6 +7,7 @@ use futures::TryStreamExt as _;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_consumer_model::stored;
 use raftlog_model::ids::OperationIndex;
+use raftlog_proto::ReportedExecutorKind;
 
 use super::{ArchiveErasureRules, ErasuresByIndex};
 use crate::{
@@ -191,7 +192,8 @@ async fn is_free_of_erased_data(
     last: u64,
 ) -> Result<bool, ArchiveError> {
     let (manifest, metadata) = snapshot::read_metadata(store, cluster, name).await?;
-    if !matches!(manifest.executor.as_str(), "none" | "log") && name.index < last {
+    let executor = ReportedExecutorKind::from_name(&manifest.executor);
+    if !executor.is_some_and(ReportedExecutorKind::delivers_nothing) && name.index < last {
         return Ok(false);
     }
     let state = snapshot::read_replicated_state(store, cluster, name, &manifest, metadata).await?;

@@ -39,6 +39,7 @@ use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_model::lineage::id_after_erasure;
 use raftlog_model::member::RaftMember;
 use raftlog_model::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
+use raftlog_proto::ReportedExecutorKind;
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::OperationPosition;
@@ -795,7 +796,7 @@ impl ArchivedSnapshot {
     }
 
     fn is_of_state_machine(&self) -> bool {
-        self.manifest.executor == "state-machine"
+        ReportedExecutorKind::from_name(&self.manifest.executor) == Some(ReportedExecutorKind::StateMachine)
     }
 }
 

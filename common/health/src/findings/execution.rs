@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftlog_proto::ReportedExecutorKind;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, NodeStatus};
 
 use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
@@ -153,7 +154,7 @@ fn failure_finding(
 /// Whether a state machine is unreachable. A state machine that exits at an operation counts as failing instead.
 fn is_unreachable(executor: &ExecutorStatus) -> bool {
     let has_no_connection = |failure: &ExecutorFailure| failure.kind() == ExecutorFailureKind::Unreachable;
-    executor.kind == "state-machine"
+    executor.is_state_machine()
         && !executor.connected
         && executor.failure.as_ref().is_none_or(has_no_connection)
 }
@@ -221,17 +222,18 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<HealthFinding
 /// print, and the default executor reports itself as `log`.
 fn differing(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let mut groups: BTreeMap<(&str, bool), Vec<u32>> = BTreeMap::new();
+    let mut effects = BTreeSet::new();
+    let mut has_state_machine = false;
     let members = health.members.iter().filter(|view| !member::is_removed(view));
     for (node, executor) in members.filter_map(|view| Some((view.node, member::executor(view)?))) {
         groups
             .entry((&executor.kind, executor.on_leader))
             .or_default()
             .push(node);
+        let delivery = (!executor.delivers_nothing()).then_some(&executor.kind);
+        effects.insert((delivery, executor.on_leader));
+        has_state_machine |= executor.is_state_machine();
     }
-    let effects: BTreeSet<(&str, bool)> = groups
-        .keys()
-        .map(|&(kind, on_leader)| (if kind == "log" { "none" } else { kind }, on_leader))
-        .collect();
     if effects.len() < 2 {
         return None;
     }
@@ -251,7 +253,7 @@ fn differing(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         cause: format!("The replicators differ in their executor settings: {}", settings.collect::<Vec<_>>().join("; ")),
         consequence: if some_on_leader && some_on_every_node {
             "Operations are delivered twice or more: by the leader's replicator, and by each replicator with every-node"
-        } else if groups.keys().any(|(kind, _)| *kind == "state-machine") {
+        } else if has_state_machine {
             "What is done with an operation, and its result, depend on which node leads. A state machine that is added applies the whole \
              history, and its outputs for old operations are appended once its node leads"
         } else {
@@ -290,8 +292,11 @@ fn stalled(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let last = views().max_by_key(|view| waiting(view))?;
     let index = member::executed_index(last)?.saturating_add(1);
     let may_be_working = |view: &NodeStatus| {
-        let calls =
-            member::executor(view).is_some_and(|executor| ["http", "exec"].contains(&executor.kind.as_str()));
+        let kind = member::executor(view).and_then(ExecutorStatus::known_kind);
+        let calls = matches!(
+            kind,
+            Some(ReportedExecutorKind::Http | ReportedExecutorKind::Exec)
+        );
         calls && waiting(view) == 1 && member::backlog(view).stalled_milliseconds < CALL_MILLISECONDS_MAX
     };
     Some(HealthFinding {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_client::{Options, Selection};
-use raftlog_proto::v1::LoggedOperation;
+use raftlog_proto::{ReportedExecutorKind, v1::LoggedOperation};
 
 use crate::{
     cluster::{replicators, status_collector::ClusterStatusCollector},
@@ -44,8 +44,8 @@ async fn find_use(common: &CommandContext) -> Result<Option<String>, CliError> {
     let mut executors = nodes
         .iter()
         .filter_map(|node| node.status.as_ref()?.replicator.as_ref()?.executor.as_ref());
-    if let Some(executor) = executors.find(|it| matches!(it.kind.as_str(), "http" | "exec" | "state-machine"))
-    {
+    let delivers = |kind: ReportedExecutorKind| !kind.delivers_nothing();
+    if let Some(executor) = executors.find(|it| it.known_kind().is_some_and(delivers)) {
         return Ok(Some(format!("it has the executor {}", executor.kind)));
     }
     let replicators = replicators::find_any(common, client.options().timeout).await?;

@@ -22,6 +22,7 @@ use std::{
 use anstream::{AutoStream, ColorChoice};
 use clap::Args;
 use raftlog_net::address;
+use raftlog_proto::ReportedExecutorKind;
 use raftlog_telemetry::lines::{LogLineQueue, LogOutputFailure};
 use raftlog_version::DEBUG_NOTICE;
 use tokio::{
@@ -107,8 +108,11 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), CliError> {
     let retain_all = arguments.event_store.then_some(true).or(arguments.retain_all);
     let executor = arguments
         .event_store
-        .then_some("none")
-        .or(arguments.executor.as_deref());
+        .then_some(ReportedExecutorKind::None)
+        .or(arguments
+            .executor
+            .as_deref()
+            .and_then(ReportedExecutorKind::from_name));
     let features = arguments.features.node_flags()?;
     if !features.is_empty() && retain_all == Some(false) {
         return Err(CliError::usage(

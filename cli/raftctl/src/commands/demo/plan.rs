@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use raftlog_proto::ReportedExecutorKind;
+
 use super::certificates::DemoCertificates;
 use crate::process::{binary::MulticallBinaryKind, user_process::StateMachineProcessSpec};
 
@@ -83,7 +85,7 @@ pub(super) struct DemoConfig<'a> {
     pub(super) operations: Option<u64>,
     pub(super) retain_all: Option<bool>,
     /// The value of `--executor` for replicators without a state machine.
-    pub(super) executor: Option<&'a str>,
+    pub(super) executor: Option<ReportedExecutorKind>,
     pub(super) node_flags: &'a [OsString],
     /// `None` without TLS.
     pub(super) certificates: Option<&'a DemoCertificates>,
@@ -92,7 +94,7 @@ pub(super) struct DemoConfig<'a> {
 impl DemoConfig<'_> {
     /// Whether replicators print a line for each operation that they execute.
     pub(super) fn prints_operations(&self) -> bool {
-        self.state_machine.is_none() && self.executor != Some("none")
+        self.state_machine.is_none() && self.executor != Some(ReportedExecutorKind::None)
     }
 }
 
@@ -162,7 +164,7 @@ fn replicator(options: &DemoConfig<'_>, number: u16) -> DemoProcessSpec {
     if let Some(launch) = launch(options, number) {
         arguments.extend(["--executor", "state-machine", "--state-machine", &launch.url()].map(Into::into));
     } else if let Some(executor) = options.executor {
-        arguments.extend(["--executor", executor].map(Into::into));
+        arguments.extend(["--executor", executor.name()].map(Into::into));
     }
     DemoProcessSpec {
         name,
@@ -321,7 +323,7 @@ mod tests {
     #[test]
     fn replicators_get_the_executor() {
         let silent = DemoConfig {
-            executor: Some("none"),
+            executor: Some(ReportedExecutorKind::None),
             ..options(1, 5001)
         };
         assert!(line(&processes(&silent)[0]).ends_with("/data/q4node1 --executor none"));

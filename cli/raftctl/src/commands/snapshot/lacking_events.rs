@@ -48,7 +48,7 @@ fn needs_its_events(status: &NodeStatus) -> bool {
     let keeps_history = status.retain_all || replicator.is_some_and(|replicator| replicator.retain_all);
     let delivers_events = replicator
         .and_then(|replicator| replicator.executor.as_ref())
-        .is_some_and(|executor| !matches!(executor.kind.as_str(), "none" | "log"));
+        .is_some_and(|executor| !executor.delivers_nothing());
     has_events(status) && (keeps_history || !delivers_events)
 }
 

@@ -1,12 +1,23 @@
 //! Collects the settings of the members, from which a leader [decides](crate::api::feature_obstacle) on schedules, expiry and erasure.
 
 use raftlog_model::feature::FeatureLevel;
+use raftlog_proto::ReportedExecutorKind;
+use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::message::ReportedExecutor;
 use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;
 use crate::api::FeatureObstacle;
 use crate::api::feature_obstacle::{self, ReportedMemberSettings};
+
+/// What a member tells its leader about this executor.
+pub(super) fn reported_executor(executor: &ExecutorStatus) -> ReportedExecutor {
+    match executor.known_kind() {
+        Some(ReportedExecutorKind::None) => ReportedExecutor::None,
+        Some(ReportedExecutorKind::Log) => ReportedExecutor::Log,
+        _ => ReportedExecutor::Other,
+    }
+}
 
 impl JoinedNodeCore {
     /// Why this leader sets no schedule, and lets nothing expire.
@@ -26,17 +37,13 @@ impl JoinedNodeCore {
 
     /// The settings of this member, and of the followers that have responded.
     fn member_settings(&self) -> Vec<ReportedMemberSettings> {
-        let kind = self
-            .replicator
-            .feed
-            .executor_status()
-            .map(|executor| executor.kind.as_str());
+        let executor = self.replicator.feed.executor_status();
         let own = ReportedMemberSettings {
             node: self.raft.config().node,
             is_voter: true,
             is_earlier_version: false,
             keeps_history: self.raft.keeps_history(),
-            executor: kind.map_or(ReportedExecutor::Unknown, ReportedExecutor::of_kind),
+            executor: executor.map_or(ReportedExecutor::Unknown, reported_executor),
         };
         let followers = self.raft.progress().filter_map(|(member, progress)| {
             let reported = &progress.reported;
