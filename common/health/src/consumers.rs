@@ -157,16 +157,22 @@ impl ObservedConsumer {
         ))
     }
 
-    /// The queue of the longest lease and its age in milliseconds, if its handler may hang.
-    pub fn long_lease(&self) -> Option<(&Queue, u64)> {
+    /// The queue of the lease that has run longest, and its age in milliseconds.
+    pub fn longest_lease(&self) -> Option<(&Queue, u64)> {
         let queue = self.consumer.causes.as_ref()?.longest_leased.as_ref()?;
+        let age_micros = self.time_micros.saturating_sub(queue.leased_since_micros);
+        Some((queue, age_micros / words::MICROS_PER_MILLI))
+    }
+
+    /// The [longest lease](Self::longest_lease), if its handler may hang.
+    pub fn long_lease(&self) -> Option<(&Queue, u64)> {
+        let (queue, age) = self.longest_lease()?;
         let settings = self.consumer.settings.as_ref()?;
         let usual_max = settings
             .lease_timeout_milliseconds()
             .saturating_mul(LONG_LEASE_TIMEOUTS)
             .max(settings.attempt_timeout_milliseconds());
-        let age = self.milliseconds_since(queue.leased_since_micros)?;
-        (age > usual_max).then_some((queue, age))
+        (queue.leased_since_micros > 0 && age > usual_max).then_some((queue, age))
     }
 
     /// The time until a moment, such as `5 minutes`. It is `None` for the time 0, which stands for no time.

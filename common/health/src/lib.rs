@@ -5,7 +5,8 @@
 //! the next step for a user of `raftctl`. The operator maps each [`HealthFindingKind`] to a condition, with sentences about pods.
 //! [`RaftStatusView`] has the stricter facts that the operator needs before it restarts a pod or changes the members. [`MemberLogHistoryStatuses`]
 //! counts the members with the whole history, also for a leader that is asked to remove a member. [`ObservedConsumerList`] has findings about
-//! consumers. The operator does not use them: it reads the [`DeliverStatus`] of their workers.
+//! consumers. The operator does not use them: it reads the [`DeliverStatus`] of their workers. [`status_json`] is the JSON of a
+//! status, for `raftctl` and the node.
 //!
 //! Nothing here knows Kubernetes, reads a clock, or remembers an earlier status.
 
@@ -19,8 +20,10 @@ mod history_replicas;
 pub mod member;
 mod member_settings;
 mod observation;
+pub mod queue_words;
 mod raft_status_view;
 mod rollback;
+pub mod status_json;
 #[cfg(test)]
 mod tests;
 pub mod volume;

@@ -77,6 +77,15 @@ pub fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// An ID as 16 hex digits, or an empty string if it is 0, which means that there is none.
+pub fn id(id: u64) -> String {
+    if id == 0 {
+        String::new()
+    } else {
+        format!("{id:016x}")
+    }
+}
+
 /// A size in its largest unit of which it has at least ten, rounded down.
 pub fn bytes(bytes: u64) -> String {
     let units = [

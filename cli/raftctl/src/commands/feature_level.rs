@@ -4,12 +4,16 @@ use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use clap::{Args, Subcommand};
 use raftlog_client::Options;
-use raftlog_health::{ClusterHealth, NodeObservation, history::CHUNKS_LEVEL, member};
+use raftlog_health::{
+    ClusterHealth, NodeObservation,
+    history::CHUNKS_LEVEL,
+    member,
+    status_json::{FeatureLevelWaitJson, known},
+};
 use serde::Serialize;
 
 use crate::{
     cluster::{cluster_status, status_collector::ClusterStatusCollector},
-    diagnosis::status_json::{self, OrderedJsonObject, known},
     settings::{common::CommandContext, flags::duration},
     terminal::{
         failure::CliError,
@@ -57,7 +61,7 @@ struct FeatureLevelsView {
     /// Why the level is below what a member supports, in one line.
     held_back: Option<String>,
     /// The same from the leader, for scripts.
-    feature_level_wait: Option<OrderedJsonObject>,
+    feature_level_wait: Option<FeatureLevelWaitJson>,
     members: Vec<MemberFeatureLevels>,
     /// Effects on the history if the feature level were raised now; one line each.
     changes: &'static [&'static str],
@@ -174,8 +178,7 @@ fn levels_of(nodes: &[NodeObservation]) -> Option<FeatureLevelsView> {
         held_back: health
             .feature_level_lag_reason(feature_level)
             .map(|blocker| blocker.to_string()),
-        feature_level_wait: leader
-            .and_then(|leader| leader.feature_level_wait.as_ref().map(status_json::level_wait)),
+        feature_level_wait: leader.and_then(|leader| leader.feature_level_wait.as_ref().map(Into::into)),
         members,
         changes: if moves_history { &HISTORY_MOVES } else { &[] },
         outdated_archivers: health

@@ -5,7 +5,9 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::BinaryBytes;
 use raftlog_client::Endpoint;
-use raftlog_health::{ClusterHealth, HealthFindingKind, LivenessEvidence, NodeObservation, member, words};
+use raftlog_health::{
+    ClusterHealth, HealthFindingKind, LivenessEvidence, NodeObservation, member, status_json::role, words,
+};
 use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
@@ -13,7 +15,7 @@ use crate::{
     cluster::{cluster_status, status_collector::ClusterStatusCollector},
     diagnosis::{
         executor_status::remark,
-        status_json::{self, OrderedJsonObject, role},
+        status_json::{HistoryCopiesJson, NodeObservationJson},
     },
     settings::{common::CommandContext, flags::duration},
     terminal::{
@@ -32,10 +34,10 @@ pub(crate) struct StatusArgs {
 
 #[derive(Serialize)]
 struct ClusterStatusView {
-    nodes: Vec<OrderedJsonObject>,
+    nodes: Vec<NodeObservationJson>,
     /// About the feature level, the history and the clocks of the cluster; one line each.
     notes: Vec<String>,
-    history: Option<OrderedJsonObject>,
+    history: Option<HistoryCopiesJson>,
 }
 
 /// Prints the status of each node. Fails only if no node responds.
@@ -45,9 +47,9 @@ pub(crate) async fn run(common: &CommandContext, arguments: &StatusArgs) -> Resu
         .await;
     let has_answer = nodes.iter().any(|node| node.status.is_some());
     let status = ClusterStatusView {
-        nodes: nodes.iter().map(status_json::node).collect(),
+        nodes: nodes.iter().map(Into::into).collect(),
         notes: notes(&nodes),
-        history: status_json::copies(&ClusterHealth::new(&nodes)),
+        history: HistoryCopiesJson::of(&ClusterHealth::new(&nodes)),
     };
     BufferedStdout::stdout().result(
         common.output,

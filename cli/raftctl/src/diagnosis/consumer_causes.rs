@@ -1,14 +1,11 @@
-//! Describes in lines of text what blocks a consumer. Subjects, errors and the names of workers are text of users, and are escaped.
+//! Shows in lines of text what blocks a consumer. The leader and `raftlog_health` decide that. Subjects, errors and the names of workers
+//! are text of users, and are escaped.
 
-use std::time::Duration;
-
-use raftlog_health::{ObservedConsumer, words};
+use raftlog_health::{ObservedConsumer, queue_words, words};
 use raftlog_proto::v1::{ConsumerFilter, Queue};
-use raftlog_time::UnixMicros;
 
 use crate::{
     operation::attributes,
-    settings::declaration::milliseconds,
     terminal::text::{count, printable},
 };
 
@@ -18,7 +15,7 @@ pub(crate) fn lines(observed: &ObservedConsumer) -> Vec<String> {
     lines.extend(
         observed
             .long_lease()
-            .map(|(queue, _)| format!("leased at {}", lease(observed, queue))),
+            .map(|(queue, age)| format!("leased at {}", lease(queue, age))),
     );
     let status = observed.status();
     if status.pooled_queues > 0 {
@@ -58,7 +55,7 @@ pub(crate) fn blockers(observed: &ObservedConsumer) -> Vec<String> {
 
 /// The lease that has run longest, such as `operation 7 of users/1 by worker a for 3 minutes`.
 pub(crate) fn longest_lease(observed: &ObservedConsumer) -> Option<String> {
-    longest_leased(observed).map(|queue| lease(observed, queue))
+    observed.longest_lease().map(|(queue, age)| lease(queue, age))
 }
 
 /// The oldest postponed and the oldest delayed queue, such as `postponed at operation 7 of users/1; the next attempt is at TIME, in 3 minutes`.
@@ -69,7 +66,10 @@ pub(crate) fn requested_waits(observed: &ObservedConsumer) -> Vec<String> {
     let describe = |state: &str, queue: Option<&Queue>| {
         let queue = queue?;
         let next = next_attempt(observed, queue.next_attempt_time_micros)?;
-        Some(format!("{state} at {}{next}", operation(queue)))
+        Some(format!(
+            "{state} at {}{next}",
+            queue_words::operation(queue, escaped)
+        ))
     };
     let postponed = describe("postponed", causes.oldest_postponed.as_ref());
     let delayed = describe("delayed", causes.oldest_delayed.as_ref());
@@ -85,52 +85,32 @@ pub(crate) fn next_attempt(observed: &ObservedConsumer, time_micros: u64) -> Opt
 
 /// A queue that has failed, such as `operation 7 of users/1 after 2 attempts: no such user`.
 pub(crate) fn failure(queue: &Queue) -> String {
-    let mut line = operation(queue);
-    if queue.attempts > 0 {
-        line += &format!(" after {}", count(queue.attempts.into(), "attempt"));
-    }
+    let mut line = queue_words::attempted_operation(queue, escaped);
     if !queue.waits_for.is_empty() {
-        line += &format!(", waits for worker {}", printable(queue.waits_for.as_bytes()));
+        line += &format!(", waits for worker {}", escaped(&queue.waits_for));
     }
     if !queue.error.is_empty() {
-        line += &format!(": {}", printable(queue.error.as_bytes()));
+        line += &format!(": {}", escaped(&queue.error));
     }
     line
 }
 
 /// The entries of a filter, such as `subject a, prefix b/`.
 pub(crate) fn entries(filter: &ConsumerFilter) -> String {
-    let subjects = filter.subjects.iter().map(|subject| ("subject", subject));
-    let prefixes = filter.prefixes.iter().map(|prefix| ("prefix", prefix));
-    let parts = subjects
-        .chain(prefixes)
-        .map(|(kind, text)| format!("{kind} {}", printable(text.as_bytes())));
-    parts.collect::<Vec<_>>().join(", ")
+    let entries: Vec<String> = queue_words::filter_entries(filter, escaped).collect();
+    entries.join(", ")
 }
 
-fn longest_leased(observed: &ObservedConsumer) -> Option<&Queue> {
-    observed.consumer.causes.as_ref()?.longest_leased.as_ref()
-}
-
-fn lease_age(observed: &ObservedConsumer, queue: &Queue) -> Duration {
-    UnixMicros(observed.time_micros) - UnixMicros(queue.leased_since_micros)
-}
-
-fn lease(observed: &ObservedConsumer, queue: &Queue) -> String {
-    let mut line = operation(queue);
+fn lease(queue: &Queue, age_milliseconds: u64) -> String {
+    let mut line = queue_words::operation(queue, escaped);
     if !queue.worker.is_empty() {
-        line += &format!(" by worker {}", printable(queue.worker.as_bytes()));
+        line += &format!(" by worker {}", escaped(&queue.worker));
     }
-    let age = words::time(milliseconds(lease_age(observed, queue)));
-    format!("{line} for {age}")
+    format!("{line} for {}", words::time(age_milliseconds))
 }
 
-fn operation(queue: &Queue) -> String {
-    let mut line = format!("operation {}", queue.index);
-    if !queue.subject.is_empty() {
-        line += &format!(" of {}", printable(queue.subject.as_bytes()));
-    }
-    line
+fn escaped(text: &str) -> String {
+    printable(text.as_bytes())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+pub(crate) use raftlog_health::words::id;
 use raftlog_text::is_display_control;
 
 /// The maximum number of bytes of an operation that are printed.
@@ -87,15 +88,6 @@ pub(crate) fn levels(min: u32, max: u32) -> String {
         (0, _) | (_, 0) => "-".to_owned(),
         (min, max) if min == max => min.to_string(),
         (min, max) => format!("{min}-{max}"),
-    }
-}
-
-/// Formats an ID as 16 hex digits, and as an empty string if it is 0, which means that there is none.
-pub(crate) fn id(id: u64) -> String {
-    if id == 0 {
-        String::new()
-    } else {
-        format!("{id:016x}")
     }
 }
 

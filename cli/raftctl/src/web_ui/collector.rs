@@ -1,6 +1,8 @@
 //! Collects the state of a cluster for the web UI.
 
-use raftlog_health::{ClusterHealth, HealthFinding, HealthFindingImpact, NodeObservation, member};
+use raftlog_health::{
+    ClusterHealth, HealthFinding, HealthFindingImpact, NodeObservation, member, status_json,
+};
 use raftlog_proto::v1::NodeStatus;
 use raftlog_web_ui::{
     UiClusterState, UiHealthFinding, UiMember, UiOperation, UiOperationDetails, UiStateSource,
@@ -13,10 +15,7 @@ use super::{
 };
 use crate::{
     cluster::{parking, status_collector::ClusterStatusCollector},
-    diagnosis::{
-        location::{OperationLifecycleStage, locate},
-        status_json,
-    },
+    diagnosis::location::{OperationLifecycleStage, locate},
     operation::attributes,
     settings::common::CommandContext,
     terminal::{advice, failure::CliError, text},

@@ -6,7 +6,7 @@
 use raftlog_proto::v1::{ConsumerCauses, Queue};
 
 use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
-use crate::{consumers::ObservedConsumer, words};
+use crate::{consumers::ObservedConsumer, queue_words, words};
 
 /// Maximum number of entries of a filter that a sentence names.
 const ENTRIES_SHOWN_MAX: usize = 3;
@@ -25,13 +25,8 @@ pub(super) fn findings(observed: &ObservedConsumer) -> Vec<HealthFinding> {
     findings.into_iter().flatten().collect()
 }
 
-/// The next operation of a queue, with its subject.
-fn operation(queue: &Queue) -> String {
-    if queue.subject.is_empty() {
-        format!("operation {}", queue.index)
-    } else {
-        format!("operation {} of {:?}", queue.index, queue.subject)
-    }
+fn quoted(text: &str) -> String {
+    format!("{text:?}")
 }
 
 fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<HealthFinding> {
@@ -44,11 +39,8 @@ fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<HealthFinding>
     let mut cause = format!(
         "Consumer {name} has {}, first at {}",
         words::count(failing.into(), "failing queue"),
-        operation(oldest)
+        queue_words::attempted_operation(oldest, quoted)
     );
-    if oldest.attempts > 0 {
-        cause += &format!(" after {}", words::count(oldest.attempts.into(), "attempt"));
-    }
     if !oldest.error.is_empty() {
         cause += &format!(": {:?}", oldest.error);
     }
@@ -81,7 +73,7 @@ fn waits_for_worker(observed: &ObservedConsumer, queue: &Queue) -> Option<Health
             HealthFindingKind::ConsumerWaitsForWorker,
             format!(
                 "Consumer {name} keeps {} from worker {worker:?}, whose handler has not returned since its lease was ended",
-                operation(queue)
+                queue_words::operation(queue, quoted)
             ),
             "Only other workers get that queue until the handler returns",
             "restart that worker, and give the calls of its handler a timeout".to_owned(),
@@ -101,7 +93,7 @@ fn long_lease(observed: &ObservedConsumer) -> Option<HealthFinding> {
             HealthFindingKind::ConsumerLongLease,
             format!(
                 "Consumer {name} has leased {} to {worker} for {}",
-                operation(queue),
+                queue_words::operation(queue, quoted),
                 words::time(age)
             ),
             "Its handler may hang, and the later operations of that queue wait for as long as the worker extends the lease",
@@ -118,9 +110,7 @@ fn unserved(observed: &ObservedConsumer, causes: &ConsumerCauses) -> Option<Heal
     let name = &observed.consumer.name;
     let queues = observed.status().unserved_queues;
     let filter = causes.unserved.clone().unwrap_or_default();
-    let subjects = filter.subjects.iter().map(|it| format!("subject {it:?}"));
-    let prefixes = filter.prefixes.iter().map(|it| format!("prefix {it:?}"));
-    let mut entries = subjects.chain(prefixes);
+    let mut entries = queue_words::filter_entries(&filter, quoted);
     let mut parts: Vec<String> = entries.by_ref().take(ENTRIES_SHOWN_MAX).collect();
     let others = entries.count();
     parts.extend((others > 0).then(|| format!("{others} more")));

@@ -40,6 +40,6 @@ pub use json::UserTimestamp;
 pub use layer::{HttpApiLayer, HttpGrpcDispatcher};
 pub use metrics::HttpApiMetrics;
 pub use model::consumer_responses::{ConsumerJson, ConsumerQueueJson, ConsumerSubjectProgressJson};
-pub use model::status::{KnownLeaderJson, NodeStatusJson};
+pub use model::status::PromisedStatusJson;
 pub use settings::{HostName, HttpApiConfig, WebOrigin};
 pub use submit::{CloudEventError, cloud_event_operation, is_dead_letter};

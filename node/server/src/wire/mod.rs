@@ -23,7 +23,9 @@ pub(crate) use snapshot::{
     download_from_wire, install_snapshot_from_wire, install_snapshot_to_wire, manifest_to_wire,
     snapshot_response_from_wire, snapshot_response_to_wire,
 };
-pub(crate) use status::{blocker_to_wire, history_to_wire, peer_report, status_to_wire};
+#[cfg(test)]
+pub(crate) use status::core_status_to_wire;
+pub(crate) use status::{peer_report, status_to_wire};
 
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, MemberId};

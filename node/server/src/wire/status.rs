@@ -15,7 +15,7 @@ use crate::config::NodeServerConfig;
 use crate::handle::NodeCoreHandle;
 use crate::telemetry::readiness;
 
-/// Converts a status, and adds the values that the core does not have: names, addresses, readiness, timings and the space of the volume.
+/// Converts a status, and adds the values that the core does not have: addresses, timings, security and the space of the volume.
 pub(crate) fn status_to_wire(
     status: &NodeCoreStatus,
     core: &NodeCoreHandle,
@@ -28,7 +28,42 @@ pub(crate) fn status_to_wire(
     let (commits, backlog) = core.timings().report(clock::now());
     let leader_silence = core.timings().leader_silence(status, clock::now());
     let security = guard.security();
-    let ready = readiness::readiness(status, &config.replicator_name, stopping);
+    let archiver_calls = status.archiver_calls.iter();
+    let mut message = core_status_to_wire(status, &config.replicator_name, stopping);
+    if let Some(replicator) = &mut message.replicator {
+        replicator.client_address = config.replicator_address(status.replicator.client_port);
+        replicator.backlog = backlog;
+        replicator.volume = forecasts.replicator;
+    }
+    v1::NodeStatus {
+        committed_batches: commits.batches,
+        commit_microseconds: commits.total.as_micros().try_into().unwrap_or(u64::MAX),
+        peer_address: config.peer_address.clone(),
+        client_address: config.client_address.clone(),
+        disk_bytes: space.bytes,
+        disk_free_bytes: space.free_bytes,
+        volume: forecasts.node,
+        leader_contact_milliseconds: leader_silence.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX)),
+        tls_peers: security.modes.peers.to_string(),
+        tls_clients: security.modes.clients.to_string(),
+        trusted_authorities: security.peer_ca_fingerprints().to_vec(),
+        certificate_expires: security.expires().unwrap_or_default(),
+        access_rules: guard.has_rules(),
+        security_problem: guard.problem().unwrap_or_default(),
+        archiver_calls: archiver_calls
+            .map(|call| archivers::encode(clock::now(), call))
+            .collect(),
+        ..message
+    }
+}
+
+/// The fields that follow from the status of the core, without a clock or a measurement.
+pub(crate) fn core_status_to_wire(
+    status: &NodeCoreStatus,
+    replicator_name: &str,
+    stopping: bool,
+) -> v1::NodeStatus {
+    let ready = readiness::readiness(status, replicator_name, stopping);
     let progress = status.progress.iter().map(|member| v1::MemberProgress {
         member_id: member.member_id.get(),
         node: member.node,
@@ -51,19 +86,17 @@ pub(crate) fn status_to_wire(
     });
     let replicator = v1::ReplicatorStatus {
         connected: status.replicator.connected,
-        name: config.replicator_name.clone(),
+        name: replicator_name.to_owned(),
         last_index: status.replicator.progress.last_index.0,
         commit_index: status.replicator.progress.commit_index.0,
         executed_index: status.replicator.progress.executed_index.0,
         executor: status.replicator.executor.as_deref().cloned(),
-        client_address: config.replicator_address(status.replicator.client_port),
-        backlog,
-        volume: forecasts.replicator,
         feature_level_max: level_to_wire(status.replicator.feature_level),
         directory_feature_level: level_to_wire(status.replicator.directory_level),
         first_index: status.replicator.progress.first_index.0,
         retain_all: status.replicator.retain_all,
         cap: status.replicator.cap.map(Into::into),
+        ..v1::ReplicatorStatus::default()
     };
     let snapshot_failure = status
         .snapshot_failure
@@ -72,7 +105,6 @@ pub(crate) fn status_to_wire(
             message: failure.message.clone(),
             attempts: failure.attempts,
         });
-    let archiver_calls = status.archiver_calls.iter();
     v1::NodeStatus {
         cluster_id: status.cluster_id.map_or(0, ClusterId::get),
         member_id: status.member_id.get(),
@@ -94,40 +126,26 @@ pub(crate) fn status_to_wire(
         replicator: Some(replicator),
         ready: ready.is_ok,
         reason: ready.why,
-        not_ready_reasons: readiness::not_ready_reasons(status, &config.replicator_name, stopping),
+        not_ready_reasons: readiness::not_ready_reasons(status, replicator_name, stopping),
         version: raftlog_version::VERSION.into(),
         git_commit: raftlog_version::COMMIT.into(),
         bootstrap: status.bootstrap.as_deref().map(configuration_to_wire),
         elected_by: status.elected_by.map_or_default(|by| by.to_string()),
         disk_full: status.disks.full,
         lacks_room: status.disks.lack_space,
-        committed_batches: commits.batches,
-        commit_microseconds: commits.total.as_micros().try_into().unwrap_or(u64::MAX),
         first_index: status.retention.first_index.0,
         retain_all: status.retention.retain_all,
         snapshot_index: status.retention.snapshot_index.0,
         snapshot_bytes: status.retention.snapshot_bytes,
         snapshot_failure,
         log_full: status.retention.log_full,
-        peer_address: config.peer_address.clone(),
-        client_address: config.client_address.clone(),
         disk_stalled: status.disks.stalled,
         commit_hash: status.commit_hash,
         was_removed: status.was_removed,
         feature_level: level_to_wire(status.feature_level),
         feature_level_min: status.supports.min().get().into(),
         feature_level_max: status.supports.max().get().into(),
-        disk_bytes: space.bytes,
-        disk_free_bytes: space.free_bytes,
-        volume: forecasts.node,
-        leader_contact_milliseconds: leader_silence.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX)),
         unreachable: unreachable.collect(),
-        tls_peers: security.modes.peers.to_string(),
-        tls_clients: security.modes.clients.to_string(),
-        trusted_authorities: security.peer_ca_fingerprints().to_vec(),
-        certificate_expires: security.expires().unwrap_or_default(),
-        access_rules: guard.has_rules(),
-        security_problem: guard.problem().unwrap_or_default(),
         feature_level_wait: status.feature_level_blocker.map(blocker_to_wire),
         feature_level_after: status.feature_level_after.map(|index| index.0),
         attributes_from: status.attributes_from.0,
@@ -136,14 +154,12 @@ pub(crate) fn status_to_wire(
         expiry: status.expiry.as_deref().cloned(),
         schedules: status.schedules.clone(),
         history: history_to_wire(status),
-        archiver_calls: archiver_calls
-            .map(|call| archivers::encode(clock::now(), call))
-            .collect(),
+        ..v1::NodeStatus::default()
     }
 }
 
 /// The member's history; `None` if it drops old operations.
-pub(crate) fn history_to_wire(status: &NodeCoreStatus) -> Option<v1::HistoryStatus> {
+fn history_to_wire(status: &NodeCoreStatus) -> Option<v1::HistoryStatus> {
     let state = match status.retention.history {
         HistoryState::NotKept => return None,
         HistoryState::InLog => v1::HistoryState::InLog,
@@ -179,7 +195,7 @@ pub(crate) fn history_to_wire(status: &NodeCoreStatus) -> Option<v1::HistoryStat
 }
 
 /// Why a leader does not raise the feature level.
-pub(crate) fn blocker_to_wire(blocker: FeatureLevelBlocker) -> v1::FeatureLevelWait {
+fn blocker_to_wire(blocker: FeatureLevelBlocker) -> v1::FeatureLevelWait {
     use v1::FeatureLevelWaitKind as Kind;
     let kind = match blocker {
         FeatureLevelBlocker::Unresponsive(_) => Kind::NoAnswer,

@@ -21,8 +21,8 @@ use crate::runtime::grpc::watchers::{WatchStatus, WatcherRegistry};
 use crate::runtime::handle::ReplicatorCoreHandle;
 use crate::runtime::telemetry::metrics::ReplicatorMetrics;
 
-/// The JSON of `/status`, to which `security` is added: see [`AccessGuard::to_json`]. Identities are 16 hex digits, `null` until the replicator has met a node; indexes
-/// are operation indexes, 0 before the first operation.
+/// The JSON of `/status`. Identities are 16 hex digits, `null` until the replicator has met a node; indexes are operation indexes, 0 before
+/// the first operation.
 #[derive(Debug, Serialize)]
 struct ReplicatorStatusJson {
     /// The number of the replicator's node.
@@ -82,6 +82,8 @@ struct ReplicatorStatusJson {
     watches: usize,
     /// The watches that lag furthest behind.
     slowest_watches: Vec<WatchStatus>,
+    /// See [`AccessGuard::to_json`].
+    security: Value,
 }
 
 #[derive(Debug, Serialize)]
@@ -189,11 +191,9 @@ impl HealthProbe for ReplicatorProbe {
             watches,
             slowest_watches,
             executor: self.executor().into(),
+            security: self.guard.to_json(),
         };
         let mut status = serde_json::to_value(body).unwrap_or(Value::Null);
-        if let Some(fields) = status.as_object_mut() {
-            fields.insert("security".to_owned(), self.guard.to_json());
-        }
         let redaction = self.guard.redaction_for_status_port();
         redaction.apply_to_hashes(&mut status);
         status

@@ -16,7 +16,7 @@ use super::operations::{OperationPageJson, SubjectPageJson};
 use super::parameters;
 use super::route::{ApiRoute, OpenApiDocumentBody, RawBytesBody, TypedApiRoute};
 use super::schedules::{ScheduleCancellationJson, SchedulePageJson, ScheduleReceiptJson};
-use super::status::NodeStatusJson;
+use super::status::PromisedStatusJson;
 use super::submissions::{
     AppendedOperationJson, AppendedSubmissionJson, CloudEventBody, SubmissionRequestBody,
 };
@@ -332,7 +332,7 @@ pub(crate) static GET_ERASURE: TypedApiRoute<(), ErasureProgressJson<'static>> =
         body_max: 0,
     });
 
-pub(crate) static GET_STATUS: TypedApiRoute<(), NodeStatusJson<'static>> = TypedApiRoute::new(ApiRoute {
+pub(crate) static GET_STATUS: TypedApiRoute<(), PromisedStatusJson> = TypedApiRoute::new(ApiRoute {
     method: Method::GET,
     path: "/v1/status",
     rpc: "/raftlog.v1.Operations/GetStatus",
