@@ -1,10 +1,11 @@
 //! Condition `OperationsParked`: an executor has set operations aside, so that a failing subject does not stop the others.
 
 use kube::ResourceExt as _;
-use raftlog_health::member;
+use raftlog_health::{HealthFindingKind, member};
 
 use super::ClusterStatusContext;
 use crate::controller::report::condition::{OPERATIONS_PARKED, StatusConditionValue};
+use crate::controller::report::findings::NO_ADVICE;
 
 /// The reason while nothing more can be parked, so that execution waits.
 pub const PARKING_FULL: &str = "ParkingFull";
@@ -23,9 +24,11 @@ impl ClusterStatusContext<'_> {
                 "no replicator reports its executor",
             );
         }
-        let mut holding = self.situation.parking();
-        holding.retain(|(_, parking)| parking.operations > 0 || parking.full);
-        if holding.is_empty() {
+        let findings = raftlog_health::findings(self.situation, NO_ADVICE);
+        let find = |kind| findings.iter().find(|finding| finding.problem == kind);
+        let full = find(HealthFindingKind::ParkingFull);
+        let parked = find(HealthFindingKind::Parked);
+        if full.is_none() && parked.is_none() {
             return StatusConditionValue::new(
                 OPERATIONS_PARKED,
                 false,
@@ -33,9 +36,15 @@ impl ClusterStatusContext<'_> {
                 "no operation is parked, as far as pods report",
             );
         }
-        let (reason, state) = if holding.iter().any(|(_, parking)| parking.full) {
+        let holds = |node| {
+            full.iter()
+                .chain(&parked)
+                .any(|finding| finding.nodes.contains(&node))
+        };
+        let mut parking = self.situation.parking().into_iter();
+        let (reason, state) = if full.is_some() {
             (PARKING_FULL, "no more fit, so execution waits")
-        } else if holding.iter().any(|(_, parking)| parking.given_up > 0) {
+        } else if parking.any(|(node, parking)| holds(node) && parking.given_up > 0) {
             (
                 "GivenUp",
                 "some are given up, and wait for parked retry or parked drop",
@@ -43,8 +52,8 @@ impl ClusterStatusContext<'_> {
         } else {
             ("Retrying", "they are retried")
         };
-        let pods = self.pods_with(|status| holding.iter().any(|(node, _)| *node == status.node));
-        if holding.iter().all(|(_, parking)| parking.operations == 0) {
+        let pods = self.pods_with(|status| holds(status.node));
+        if parked.is_none() {
             let message = format!(
                 "an operation is too large to be parked in {pods}; execution waits: raise retry.parkedMax"
             );
