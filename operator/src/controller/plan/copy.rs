@@ -3,12 +3,12 @@
 //!
 //! The PVCs remember whose data they hold, until `deploy/recover` has made a new cluster of them.
 
-use raftlog_health::RaftStatusView;
+use raftlog_health::member;
 use raftlog_net::home::NamespacedRaftClusterName;
 use serde_json::Value;
 
 use super::step::ReconcileStep;
-use super::{ClusterReconcilePlan, DesiredRaftCluster, ReconcilePlanProblem, converge};
+use super::{ClusterReconcilePlan, DesiredRaftCluster, ReconcilePlanProblem};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::claim::ObservedVolumeClaim;
 use crate::controller::view::pod::ObservedKubePod;
@@ -17,15 +17,15 @@ use crate::resources::{KubeObjectKind, home};
 /// Reason: the RaftCluster is a copy of another.
 const COPY: &str = "CopyOfAnotherCluster";
 
-/// The plan for a copy; none for other clusters.
+/// The plan for a copy; none for other clusters. It keeps the harmless objects of the ordinary plan, which `converge` makes.
 pub(super) fn halt_plan(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
-    raft: &RaftStatusView<'_>,
+    converge: impl FnOnce() -> ClusterReconcilePlan,
 ) -> Option<ClusterReconcilePlan> {
     let here = home::of(desired.cluster);
     let original = original(&here, observed)?;
-    let mut plan = converge(desired, observed, *raft, None);
+    let mut plan = converge();
     let housekeeping: Vec<ReconcileStep> = claims(observed)
         .filter_map(|(_, claim)| annotate(claim, &original))
         .collect();
@@ -115,7 +115,7 @@ fn reported(pod: &ObservedKubePod, here: &NamespacedRaftClusterName) -> Option<N
     let Some(status) = &pod.node else {
         return pod.copy_of.clone();
     };
-    let members = &status.configuration.as_ref()?.members;
+    let members = member::configuration(status);
     let listed = members
         .iter()
         .find(|member| member.member_id == status.member_id)?;

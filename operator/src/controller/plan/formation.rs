@@ -13,8 +13,41 @@ use crate::resources::names::{self, CLIENT_PORT, PEER_PORT};
 use crate::resources::record::ClusterFormationRecord;
 use kube::ResourceExt as _;
 
+/// How far the cluster is formed.
+pub(super) struct ClusterFormationState {
+    /// The formation to record.
+    pub(super) record: Option<ClusterFormationRecord>,
+    /// The next step towards it.
+    pub(super) decision: ReconcileRuleDecision,
+    /// Why users have to decide which data to keep, if they have to.
+    pub(super) data_problem: Option<ReconcilePlanProblem>,
+}
+
+impl ClusterFormationState {
+    pub(super) fn new(
+        desired: &DesiredRaftCluster<'_>,
+        observed: &ObservedRaftCluster,
+        raft: &RaftStatusView<'_>,
+        replicas: u32,
+    ) -> Self {
+        let data_problem = mixed_data(observed, raft).or_else(|| lost_data(observed, replicas));
+        let unchanged = |decision| (observed.record.formation.clone(), decision);
+        // While users have to decide which data to keep, no node is bootstrapped.
+        let (record, decision) = match &data_problem {
+            Some(_) if raft.leader.is_some() => unchanged(ReconcileRuleDecision::Pass),
+            Some(problem) => unchanged(ReconcileRuleDecision::Wait(problem.message.clone())),
+            None => form(desired, observed, raft, replicas),
+        };
+        Self {
+            record,
+            decision,
+            data_problem,
+        }
+    }
+}
+
 /// The formation to record, and the next step towards it.
-pub(super) fn form(
+fn form(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
@@ -45,7 +78,7 @@ pub(super) fn form(
 }
 
 /// Reports that the cluster had data and that no node holds them now. Forming a new cluster would abandon them.
-pub(super) fn lost_data(observed: &ObservedRaftCluster, replicas: u32) -> Option<ReconcilePlanProblem> {
+fn lost_data(observed: &ObservedRaftCluster, replicas: u32) -> Option<ReconcilePlanProblem> {
     if !are_all_unformed(&unformed(observed, replicas), replicas) {
         return None;
     }
@@ -95,10 +128,7 @@ fn unformed(observed: &ObservedRaftCluster, replicas: u32) -> BTreeMap<u32, Stri
 }
 
 /// Reports that pods hold data of different clusters. Users have to decide which data to keep.
-pub(super) fn mixed_data(
-    observed: &ObservedRaftCluster,
-    raft: &RaftStatusView<'_>,
-) -> Option<ReconcilePlanProblem> {
+fn mixed_data(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) -> Option<ReconcilePlanProblem> {
     let mut by_id: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     let formed = observed
         .pods

@@ -1,8 +1,20 @@
-//! Decides on the next step: a pure function of the wanted and the observed state. Each file is one rule.
+//! Decides on the next step: a pure function of the wanted and the observed state.
+//!
+//! Most files are one rule. `converge` joins them into a plan, and `next_step` has the order in which they may take the single step.
+//!
+//! Invariants:
+//!
+//! - Planning does no I/O, reads no clock and remembers nothing. A decision that has to outlive the operator is in the record.
+//! - A plan has at most one step besides housekeeping, and has it only together with the StatefulSet.
+//! - A decision is recorded before it is applied: a plan that changes the record has no such step.
+//! - No StatefulSet is written while the certificates or access rules that its pods need are missing.
+//! - A pod restarts for a template only once the StatefulSet has that template.
+//! - While users have to decide which data to keep, no node is bootstrapped, and without a leader no pod restarts for a template.
 
 pub mod access;
 pub mod claim_template;
 mod claims;
+mod converge;
 mod copy;
 mod divergence;
 pub mod dropped;
@@ -11,13 +23,17 @@ mod files;
 mod formation;
 pub mod growth;
 mod hibernation;
+mod housekeeping;
 pub mod images;
 mod labels;
 pub mod lost_volumes;
 mod members;
+mod next_step;
+mod pod_target;
 mod promotion;
 mod quorum;
 mod reachable;
+mod record;
 pub mod requests;
 mod restart;
 mod restore;
@@ -31,17 +47,14 @@ pub mod tls;
 use std::time::Duration;
 
 use raftlog_health::RaftStatusView;
-use serde_json::{Value, json};
 
+use self::converge::converge;
 use self::step::ReconcileStep;
 use super::view::ObservedRaftCluster;
 use super::view::raft::raft_of;
-use super::view::stateful_set::PodTemplateOrigin;
 use crate::crd::RaftCluster;
 use crate::crd::status::ClusterImages;
-use crate::resources::hibernation::HibernationRecord;
-use crate::resources::stateful_set::ClaimTemplate;
-use crate::resources::{self, DesiredKubeObject, pod, record::OperatorClusterRecord};
+use crate::resources::{self, DesiredKubeObject, pod};
 
 /// The wanted state.
 #[derive(Debug, Clone)]
@@ -194,7 +207,7 @@ impl ReconcileRuleDecision {
     fn or_else(self, next: impl FnOnce() -> Self) -> Self {
         match self {
             Self::Pass => next(),
-            verdict => verdict,
+            decision => decision,
         }
     }
 }
@@ -202,217 +215,29 @@ impl ReconcileRuleDecision {
 /// Plans the next actions.
 pub fn plan(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> ClusterReconcilePlan {
     let raft = raft_of(&observed.pods, desired.liveness_timeout());
-    copy::halt_plan(desired, observed, &raft)
+    let plan = copy::halt_plan(desired, observed, || converge(desired, observed, &raft, None))
         .or_else(|| fields::halt_plan(desired, observed, &raft))
-        .unwrap_or_else(|| converge_or_hibernate(desired, observed, raft))
+        .unwrap_or_else(|| converge_or_hibernate(desired, observed, &raft));
+    let is_stateful_set = |object: &DesiredKubeObject| object.kind == resources::KubeObjectKind::StatefulSet;
+    debug_assert!(
+        plan.step.is_none() || plan.objects.iter().any(is_stateful_set),
+        "a plan has a step without the StatefulSet"
+    );
+    plan
 }
 
 fn converge_or_hibernate(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
-    raft: RaftStatusView<'_>,
+    raft: &RaftStatusView<'_>,
 ) -> ClusterReconcilePlan {
-    let next = hibernation::next(desired, observed, &raft);
+    let next = hibernation::next(desired, observed, raft);
     let mut plan = converge(desired, observed, raft, next);
     if let Some(record) = next {
         hibernation::stop_pods(&mut plan, record.phase, desired, observed);
     }
     plan.problem = plan.problem.or_else(|| hibernation::obstacle(desired, observed));
     plan
-}
-
-/// The next actions towards a spec that is complete.
-fn converge(
-    desired: &DesiredRaftCluster<'_>,
-    observed: &ObservedRaftCluster,
-    raft: RaftStatusView<'_>,
-    hibernation: Option<HibernationRecord>,
-) -> ClusterReconcilePlan {
-    let images = desired.images(observed);
-    let wanted = template::wanted(desired, &images, observed);
-    let feature_levels = observed.feature_levels();
-    let mut chosen = template::choose(wanted, desired, observed, &raft, &feature_levels);
-    let diverged_at = divergence::stop(&mut chosen, observed);
-    dropped::pause(&mut chosen, desired.cluster, observed);
-    if hibernation.is_some() {
-        hibernation::postpone_rollout(&mut chosen, observed);
-    }
-    let replicas = size::pods(desired, observed, &raft);
-    let data_problem =
-        formation::mixed_data(observed, &raft).or_else(|| formation::lost_data(observed, replicas));
-    let revision = pod::revision(&chosen.template);
-    let held = restart::blocked_pods(revision, desired, observed, &raft);
-    let mut plan = ClusterReconcilePlan {
-        objects: resources::supporting(
-            &hibernation::limit_flush_interval(desired.cluster, hibernation),
-            &images::for_clients(&images, observed),
-            reachable::publish_unready(desired, observed),
-        ),
-        housekeeping: labels::labels(desired, observed, &raft),
-        revision: revision.map(str::to_owned),
-        wants_rollout: chosen.wants_rollout,
-        problem: data_problem
-            .clone()
-            .or_else(|| quorum::lost(observed, &raft))
-            .or_else(|| terminating::problem(&held, observed, &raft))
-            .or(chosen.problem)
-            .or_else(|| served_level::problem(observed, &raft))
-            .or_else(|| images::too_old(desired, observed, &feature_levels))
-            .or_else(|| members::removed_member_problem(desired, observed, &raft))
-            .or_else(|| access::problem(observed)),
-        ..ClusterReconcilePlan::default()
-    };
-    let fields = observed.fields.iter();
-    plan.objects
-        .extend(fields.map(|fields| fields.resource(desired.cluster)));
-    add_housekeeping(&mut plan, desired, observed, &raft);
-    let mut record = OperatorClusterRecord {
-        restore: restore::state(desired, observed),
-        default_images: desired.default_images(observed),
-        good_template: chosen
-            .good_template
-            .filter(|good| !copy::is_copied(good, desired)),
-        failed: chosen.failed,
-        diverged_at,
-        ignored_restart: Some(ignored_restart(observed)),
-        pod_defaults: Some(observed.pod_defaults()),
-        feature_levels,
-        peer_tls: tls::next_mode(desired, observed, &raft),
-        certificate_expires: tls::reported_expiry(desired, observed),
-        access_default: observed.access_default,
-        is_restored: observed.record.is_restored
-            || (desired.begins_with_an_archive() && (observed.is_formed() || observed.has_kept_data())),
-        has_class_changed: claim_template::has_class_changed(desired, observed),
-        hibernation,
-        ..observed.record.clone()
-    };
-    // While users have to decide which data to keep, no node is bootstrapped.
-    let formation = match &data_problem {
-        Some(_) if raft.leader.is_some() => ReconcileRuleDecision::Pass,
-        Some(problem) => ReconcileRuleDecision::Wait(problem.message.clone()),
-        None => {
-            let (formation, verdict) = formation::form(desired, observed, &raft, replicas);
-            record.formation = formation;
-            verdict
-        }
-    };
-    // Nodes follow the recorded mode: a restarted operator has to know which mode they may have.
-    let mode = observed.record.peer_tls.or(record.peer_tls);
-    // These come before all pods, also those of Deployments: the kubelet may take a minute to fill an optional volume later.
-    plan.objects.splice(0..0, tls::objects(desired, observed, mode));
-    plan.objects.push(record.resource(desired.cluster));
-    let lacks_files = tls::pod_creation_blocker(desired, observed);
-    if lacks_files.is_some() {
-        plan.objects
-            .retain(|object| object.kind != resources::KubeObjectKind::Deployment);
-    }
-    plan.waiting_for = access::pod_creation_blocker(observed).or(lacks_files);
-    if plan.waiting_for.is_some() {
-        return plan;
-    }
-    let set_with = |claims: &ClaimTemplate| {
-        stateful_set(
-            desired,
-            observed,
-            &chosen.template,
-            replicas,
-            &chosen.origin,
-            claims,
-        )
-    };
-    plan.objects
-        .push(set_with(&claim_template::in_use(desired, observed)));
-    // A decision is recorded before it is applied.
-    if record != observed.record {
-        plan.waiting_for = Some("waits until the decision is recorded".into());
-        return plan;
-    }
-    let replace_set = || claim_template::replace(revision, desired, observed, &raft, set_with);
-    // Pods restart only if the StatefulSet has the new template already, and not while users have to decide which data to keep.
-    let applied = observed
-        .stateful_set
-        .as_ref()
-        .is_some_and(|set| set.revision == plan.revision);
-    let undecided = data_problem.is_some() && raft.leader.is_none();
-    let restarts = (applied && !chosen.is_paused && !undecided).then_some(plan.revision.as_deref());
-    let without_vote = restarts.map_or(ReconcileRuleDecision::Pass, |revision| {
-        restart::restart_non_voters(revision, &held, observed, &raft)
-    });
-    let verdict = without_vote
-        // A wrong storage class keeps a new cluster from forming, and a rejected size keeps a member from returning.
-        .or_else(|| {
-            if observed.has_no_volume() || claim_template::is_rejected(observed) {
-                replace_set()
-            } else {
-                ReconcileRuleDecision::Pass
-            }
-        })
-        .or_else(|| formation)
-        .or_else(|| members::change(desired, observed, &raft))
-        .or_else(|| lost_volumes::replace(desired, observed, &raft))
-        .or_else(|| {
-            restarts.map_or(ReconcileRuleDecision::Pass, |revision| {
-                restart::next(revision, &held, desired, observed, &raft)
-            })
-        })
-        .or_else(replace_set)
-        .or_else(|| terminating::wait(&held, observed))
-        .or_else(|| members::wait_for_data(desired, observed, &raft));
-    match verdict {
-        ReconcileRuleDecision::Do(step) => plan.step = Some(step),
-        ReconcileRuleDecision::Wait(why) => plan.waiting_for = Some(why),
-        ReconcileRuleDecision::Pass => {}
-    }
-    plan
-}
-
-/// Adds the steps for PVCs and for the files of pods.
-fn add_housekeeping(
-    plan: &mut ClusterReconcilePlan,
-    desired: &DesiredRaftCluster<'_>,
-    observed: &ObservedRaftCluster,
-    raft: &RaftStatusView<'_>,
-) {
-    plan.housekeeping.extend(claims::claims(desired, observed, raft));
-    plan.housekeeping.extend(requests::annotations(desired, observed));
-    let is_claim_missing = requests::node_without_claim(desired, observed).is_some();
-    let resizes = requests::changes(desired, observed, raft);
-    if is_claim_missing {
-        plan.postponed = resizes;
-    } else {
-        plan.housekeeping.extend(resizes);
-    }
-    plan.housekeeping.extend(copy::annotate_claims(desired, observed));
-    plan.housekeeping.extend(files::refresh(observed));
-}
-
-/// The `kubectl rollout restart` that the operator ignores, because it dates from before the operator applied such requests. It is the one
-/// in the record, or else the present one.
-fn ignored_restart(observed: &ObservedRaftCluster) -> String {
-    let present = || observed.stateful_set.as_ref()?.restarted_at.clone();
-    let recorded = observed.record.ignored_restart.clone();
-    recorded.or_else(present).unwrap_or_default()
-}
-
-/// The StatefulSet with the chosen template.
-fn stateful_set(
-    desired: &DesiredRaftCluster<'_>,
-    observed: &ObservedRaftCluster,
-    template: &Value,
-    replicas: u32,
-    origin: &PodTemplateOrigin,
-    claims: &ClaimTemplate,
-) -> DesiredKubeObject {
-    let mut resource = resources::stateful_set::build(desired.cluster, template, replicas, claims);
-    if let Some(body) = &mut resource.body {
-        let mut annotations = origin.annotations();
-        annotations.insert(
-            resources::pod_defaults::ANNOTATION,
-            observed.pod_defaults().annotation(),
-        );
-        body["metadata"]["annotations"] = json!(annotations);
-    }
-    resource
 }
 
 #[cfg(test)]

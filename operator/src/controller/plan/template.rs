@@ -1,7 +1,7 @@
 //! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for the rollout lock. An earlier
 //! template is used only if its images support the cluster's feature level.
 
-use raftlog_health::{RaftStatusView, SERVED_LEVEL_MIN, history};
+use raftlog_health::{RaftStatusView, SERVED_LEVEL_MIN, history, member};
 use raftlog_proto::v1::NodeStatus;
 use serde_json::{Value, json};
 
@@ -240,11 +240,7 @@ fn stuck<'a>(
 /// Whether a new member is receiving the log. It is not ready meanwhile, and a complete history may take hours.
 fn copies_log(status: &NodeStatus, raft: &RaftStatusView<'_>) -> bool {
     let id = status.member_id;
-    let has_replicator = status
-        .replicator
-        .as_ref()
-        .is_some_and(|replicator| replicator.connected);
-    has_replicator
+    member::replicator(status).is_some()
         && raft.member(id).is_some_and(|member| !member.voter)
         && raft.is_live(id)
         && !raft.is_caught_up(id)

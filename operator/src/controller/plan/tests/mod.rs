@@ -21,6 +21,7 @@ mod terminating;
 mod tls;
 
 use raftlog_proto::v1::Role;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::controller::fixture::{CLUSTER_ID, RaftClusterFixture, first_record, member};
@@ -28,3 +29,4 @@ use crate::controller::view::LastWrittenStatus;
 use crate::controller::view::claim::{ObservedVolumeClaim, VolumeGrowthRejection};
 use crate::controller::view::container::PodProblem;
 use crate::resources::KubeObjectKind;
+use crate::resources::record::OperatorClusterRecord;

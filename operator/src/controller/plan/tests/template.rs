@@ -3,6 +3,7 @@
 use super::*;
 use crate::controller::view::stateful_set::ObservedStatefulSet;
 use crate::resources::pod_defaults::{self, PodDefaultsVersion, ReplicatorDefaults};
+use crate::resources::stateful_set::ClaimTemplate;
 
 #[test]
 fn a_failed_rollout_stops_and_restores_the_last_good_template() {
