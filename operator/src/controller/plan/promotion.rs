@@ -2,7 +2,7 @@
 //! only by force. A rollout tries the new settings on the data of a voter, which may refuse them, so it goes first if it can.
 
 use raftlog_health::{LearnerSettingsObstacle, RaftStatusView, learner_settings_obstacle, member};
-use raftlog_proto::v1::Member;
+use raftlog_proto::v1::{ExecutorStatus, Member};
 
 use super::DesiredRaftCluster;
 use crate::controller::view::ObservedRaftCluster;
@@ -54,9 +54,8 @@ pub(super) fn choose(
         };
     }
     // A spec without an executor may have lost it by mistake, and a new voter would then count undelivered events as executed.
-    let delivers_nothing = voters().all(|status| {
-        member::executor(status).is_some_and(|executor| matches!(executor.kind.as_str(), "log" | "none"))
-    });
+    let delivers_nothing =
+        voters().all(|status| member::executor(status).is_some_and(ExecutorStatus::delivers_nothing));
     let is_meant = desired.cluster.spec.replicator.executor.is_some() || delivers_nothing;
     if is_meant && !learners.iter().copied().any(is_outdated) {
         LearnerPromotion::Forced

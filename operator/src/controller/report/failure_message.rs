@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_proto::ReportedExecutorKind;
+
 use super::executors::FailingExecutor;
 use crate::controller::view::executor::{ExecutorFailureState, pointer_to_error};
 use crate::crd::executor::{ExecutorFailurePolicySpec, ExecutorSpec};
@@ -68,7 +70,8 @@ fn sentence(failing: &FailingExecutor) -> String {
 
 fn advice(failing: &FailingExecutor, executor: &ExecutorSpec) -> String {
     let pod = &failing.pod;
-    match (&failing.failure.state, failing.failure.kind.as_str()) {
+    let kind = ReportedExecutorKind::from_name(&failing.failure.kind);
+    match (&failing.failure.state, kind) {
         (ExecutorFailureState::Stopped, _) => format!(
             "it executes nothing more: correct the cause, then run kubectl exec {pod} --container node -- /raftctl executor resume, or \
              kubectl delete pod {pod}; with retry.onFailure: Park or Skip, other operations would continue"
@@ -82,10 +85,10 @@ fn advice(failing: &FailingExecutor, executor: &ExecutorSpec) -> String {
              operation is lost"
                 .into()
         }
-        (ExecutorFailureState::Retrying, "state-machine") => {
+        (ExecutorFailureState::Retrying, Some(ReportedExecutorKind::StateMachine)) => {
             format!("it retries until it succeeds: run kubectl logs {pod} --container state-machine for details")
         }
-        (ExecutorFailureState::Retrying, "log") => {
+        (ExecutorFailureState::Retrying, Some(ReportedExecutorKind::Log)) => {
             "it retries until it succeeds, and no operation is lost: check where the container's output goes".into()
         }
         (ExecutorFailureState::Retrying, _) => retrying(executor).into(),

@@ -149,7 +149,7 @@ impl ClusterStatusReporter {
             desired,
             observed,
             raft: &raft,
-            situation: &health,
+            health: &health,
             plan,
             failures,
             watch_failure,

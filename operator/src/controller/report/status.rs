@@ -218,7 +218,7 @@ mod tests {
             desired: &desired,
             observed: &world.observed,
             raft: &raft,
-            situation: &raftlog_health::ClusterHealth::new(&nodes),
+            health: &raftlog_health::ClusterHealth::new(&nodes),
             plan: &world.plan(),
             failures: &ReconcileFailureTracker::default(),
             watch_failure: None,

@@ -4,6 +4,7 @@
 //! operator only says where to find it.
 
 use raftlog_health::member;
+use raftlog_proto::ReportedExecutorKind;
 use raftlog_proto::v1::NodeStatus;
 
 use super::pod::ObservedKubePod;
@@ -53,7 +54,7 @@ pub fn failure(pod: &ObservedKubePod) -> Option<PodExecutorFailure> {
     if let Some(problem) = machine.and_then(|machine| machine.problem.as_ref()) {
         return Some(PodExecutorFailure {
             state: ExecutorFailureState::ContainerDown(problem.reason.clone()),
-            kind: "state-machine".into(),
+            kind: ReportedExecutorKind::StateMachine.name().into(),
             index,
             cause: Some(problem.message.clone()),
             attempts,

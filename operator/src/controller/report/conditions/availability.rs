@@ -22,7 +22,7 @@ impl ClusterStatusContext<'_> {
     /// Whether there is an undisputed leader and a ready majority. A disputed leader is not enough, because the Services lead to all pods,
     /// also to those of another cluster.
     fn has_majority(&self) -> bool {
-        self.raft.leader.is_some() && self.situation.has_ready_majority()
+        self.raft.leader.is_some() && self.health.has_ready_majority()
     }
 
     pub(super) fn available(&self) -> StatusConditionValue {
@@ -32,7 +32,7 @@ impl ClusterStatusContext<'_> {
             let message = "there is a leader, and a majority of voters is ready";
             return available(true, "LeaderAndMajority", message);
         }
-        let rejection_is_the_cause = self.has_majority() || self.situation.majority_needs_disk_space();
+        let rejection_is_the_cause = self.has_majority() || self.health.majority_needs_disk_space();
         if let Some((reason, message)) = self.rejection().filter(|_| rejection_is_the_cause) {
             return available(false, reason, &message);
         }

@@ -14,8 +14,8 @@ impl ClusterStatusContext<'_> {
         let level = self.observed.feature_levels().level;
         let advice = advice_below_served_level(level);
         let (reason, why) = match (
-            self.situation.leader_status(),
-            self.situation.feature_level_lag_reason(level),
+            self.health.leader_status(),
+            self.health.feature_level_lag_reason(level),
         ) {
             (None, _) | (_, Some(FeatureLevelLagReason::NoLeader)) => {
                 let message = "only a leader knows whether the feature level can be raised";

@@ -55,7 +55,7 @@ pub struct ClusterStatusContext<'a> {
     /// The leader's view of the cluster.
     pub raft: &'a RaftStatusView<'a>,
     /// The state of the cluster as its clients experience it.
-    pub situation: &'a ClusterHealth<'a>,
+    pub health: &'a ClusterHealth<'a>,
     /// The next step.
     pub plan: &'a ClusterReconcilePlan,
     /// Steps that fail.

@@ -24,7 +24,7 @@ impl ClusterStatusContext<'_> {
                 "no replicator reports its executor",
             );
         }
-        let findings = raftlog_health::findings(self.situation, NO_ADVICE);
+        let findings = raftlog_health::findings(self.health, NO_ADVICE);
         let find = |kind| findings.iter().find(|finding| finding.problem == kind);
         let full = find(HealthFindingKind::ParkingFull);
         let parked = find(HealthFindingKind::Parked);
@@ -41,7 +41,7 @@ impl ClusterStatusContext<'_> {
                 .chain(&parked)
                 .any(|finding| finding.nodes.contains(&node))
         };
-        let mut parking = self.situation.parking().into_iter();
+        let mut parking = self.health.parking().into_iter();
         let (reason, state) = if full.is_some() {
             (PARKING_FULL, "no more fit, so execution waits")
         } else if parking.any(|(node, parking)| holds(node) && parking.given_up > 0) {

@@ -18,8 +18,8 @@ impl ClusterStatusContext<'_> {
         if self.raft.leader.is_none() {
             return state(true, "NoLeader", "no leader is known: there may be no quorum");
         }
-        let voters = self.situation.voters;
-        let live = self.situation.working_voters();
+        let voters = self.health.voters;
+        let live = self.health.working_voters();
         if voters == 1 && self.desired.replicas() > 1 {
             let message = "only one member votes until the others have caught up: if its volume is lost, so are the data";
             return state(true, "SingleVoter", message);
@@ -29,7 +29,7 @@ impl ClusterStatusContext<'_> {
                 "a single replica tolerates no failure: set spec.replicas to 3 to tolerate one failure";
             return state(false, "SingleReplica", message);
         }
-        let majority = self.situation.majority();
+        let majority = self.health.majority();
         let at_risk = live <= majority && live < voters;
         if let Some((machine, pods)) = self
             .fullest_kube_node()

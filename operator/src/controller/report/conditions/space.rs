@@ -23,10 +23,10 @@ const SNAPSHOT_ATTEMPTS_MIN: u64 = 3;
 impl ClusterStatusContext<'_> {
     /// Why the cluster commits no submissions, as reason and message, if that is because of disks or logs.
     pub(super) fn rejection(&self) -> Option<(&'static str, String)> {
-        let writes = match self.situation.writes() {
+        let writes = match self.health.writes() {
             // Nodes of different clusters are the more urgent problem.
-            _ if self.situation.clusters.len() > 1 => return None,
-            _ if self.situation.majority_needs_disk_space() => {
+            _ if self.health.clusters.len() > 1 => return None,
+            _ if self.health.majority_needs_disk_space() => {
                 WriteAvailability::NoSpace(Some(MemberSpaceShortage::Disk))
             }
             writes => writes,
@@ -39,7 +39,7 @@ impl ClusterStatusContext<'_> {
                 "the leader reports that the disks or logs of too many members are full: raise spec.storage.size, or see ExecutorFailing".into(),
             ),
             WriteAvailability::Stalled if self.is_stalled => {
-                let votes = |status: &NodeStatus| self.situation.reachable_voters().any(|voter| voter.member_id == status.member_id);
+                let votes = |status: &NodeStatus| self.health.reachable_voters().any(|voter| voter.member_id == status.member_id);
                 let pods = self.pods_with(|status| status.disk_stalled && votes(status));
                 let message = format!("submissions wait, as the disk completes no writes in {pods}: check the volumes");
                 return Some((DISK_STALLED, message));

@@ -78,7 +78,7 @@ pub(super) fn states(
         desired: &desired,
         observed: &world.observed,
         raft: &raft,
-        situation: &health,
+        health: &health,
         plan: &world.plan(),
         failures,
         watch_failure,
