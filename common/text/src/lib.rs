@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::error::Error;
 use std::io;
 
+use encoding_rs::{Encoding, UTF_8};
+
 /// Whether a terminal or a reader of lines would interpret the character instead of showing it: a control character, a line end of Unicode,
 /// or a character that changes the direction of the text after it.
 pub fn is_display_control(letter: char) -> bool {
@@ -43,8 +45,25 @@ pub fn one_line(text: &str, chars_max: usize) -> String {
 
 /// The lines of a file that a person has saved: they end with LF, CRLF or CR, and may follow a byte-order mark.
 pub fn lines(text: &str) -> impl Iterator<Item = &str> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    text.lines().flat_map(|line| line.split('\r'))
+    text_without_mark(text).lines().flat_map(|line| line.split('\r'))
+}
+
+/// The bytes after the byte-order mark of UTF-8 with which they may begin.
+pub fn without_mark(bytes: &[u8]) -> &[u8] {
+    match Encoding::for_bom(bytes) {
+        Some((encoding, length)) if encoding == UTF_8 => &bytes[length..],
+        _ => bytes,
+    }
+}
+
+/// Like [`without_mark`], for text.
+pub fn text_without_mark(text: &str) -> &str {
+    &text[text.len() - without_mark(text.as_bytes()).len()..]
+}
+
+/// Whether the bytes begin with a byte-order mark of UTF-16.
+pub fn is_utf_16(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8)
 }
 
 /// An error and its causes, from the outermost to the innermost.

@@ -66,7 +66,7 @@ impl BucketOptions {
 
 /// `None` for an empty value. A value from a file, as in a Secret, often ends with a line break, or begins with a byte-order mark.
 pub(super) fn trimmed(value: &str) -> Option<String> {
-    Some(value.trim_start_matches('\u{feff}').trim().to_owned()).filter(|value| !value.is_empty())
+    Some(raftlog_text::text_without_mark(value).trim().to_owned()).filter(|value| !value.is_empty())
 }
 
 /// The first of these variables that is set, with its name.

@@ -13,12 +13,10 @@ use serde::{Deserialize, Deserializer};
 use crate::problem::{HttpProblem, quoted};
 
 /// The object in a body. It takes the body, so that its memory is free while the request waits. `expected` describes a valid body.
-pub(crate) fn parse<T: DeserializeOwned>(mut body: Bytes, expected: &str) -> Result<T, HttpProblem> {
-    const BOM: &[u8] = "\u{feff}".as_bytes();
-    if body.starts_with(BOM) {
-        body = body.slice(BOM.len()..);
-    }
-    match serde_json::from_slice(&body) {
+pub(crate) fn parse<T: DeserializeOwned>(body: Bytes, expected: &str) -> Result<T, HttpProblem> {
+    let parsed = serde_json::from_slice(raftlog_text::without_mark(&body));
+    drop(body);
+    match parsed {
         Ok(StrictJsonObject(value)) => Ok(value),
         Err(error) => Err(HttpProblem::invalid(format!(
             "the body is not {expected}: {}",

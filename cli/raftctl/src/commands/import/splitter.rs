@@ -6,8 +6,6 @@ use crate::operation::json_fields::JsonStringState;
 
 /// JSON takes up to six bytes for a byte of data, and raftctl prints the 1 MiB of an operation under two names.
 const RECORD_BYTES_MAX: usize = 16 << 20;
-/// Concatenated files have a byte-order mark at the beginning of each.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum JsonRecordSplitterState {
@@ -127,7 +125,8 @@ impl JsonRecordSplitter {
 
     fn continue_line(&mut self, byte: u8) -> bool {
         self.record.push(byte);
-        if self.record == BYTE_ORDER_MARK {
+        // Concatenated files have a byte-order mark at the beginning of each.
+        if raftlog_text::without_mark(&self.record).is_empty() {
             self.record.clear();
             self.state = JsonRecordSplitterState::Between;
         }

@@ -73,14 +73,14 @@ fn read_lines<T>(file: &Path, parse: impl Fn(&[u8]) -> anyhow::Result<T>) -> Res
 /// Parses the lines that are not empty, without a byte-order mark and carriage returns at their ends. CR ends the lines of a file that
 /// has no LF within its text.
 fn parse_lines<T>(text: &[u8], parse: impl Fn(&[u8]) -> anyhow::Result<T>) -> anyhow::Result<Vec<T>> {
-    if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
+    if raftlog_text::is_utf_16(text) {
         bail!("it is UTF-16: save it as UTF-8");
     }
     let has_lf = text.trim_ascii_end().contains(&b'\n');
     let is_end = |byte: &u8| *byte == b'\n' || !has_lf && *byte == b'\r';
     let lines = text
         .split(is_end)
-        .map(|line| line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line))
+        .map(raftlog_text::without_mark)
         .map(|line| line.strip_suffix(b"\r").unwrap_or(line))
         .zip(1_u64..)
         .filter(|(line, _)| !line.is_empty());

@@ -4,7 +4,6 @@ use anyhow::bail;
 
 /// Starts files that were saved as "UTF-8 with BOM".
 const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
-const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
 /// The most bytes that can be removed from a line with its end: a mark, and a carriage return.
 pub(super) const REMOVED_BYTES_MAX: usize = UTF_8_MARK.len() + 1;
@@ -12,15 +11,13 @@ pub(super) const REMOVED_BYTES_MAX: usize = UTF_8_MARK.len() + 1;
 /// Removes the byte-order mark at the start of a text. `source` begins the error message.
 pub(super) fn remove_mark(text: &mut Vec<u8>, source: &str) -> anyhow::Result<()> {
     reject_utf_16(text, source)?;
-    if text.starts_with(UTF_8_MARK) {
-        text.drain(..UTF_8_MARK.len());
-    }
+    text.drain(..text.len() - raftlog_text::without_mark(text).len());
     Ok(())
 }
 
 /// Rejects a text that starts with a byte-order mark of UTF-16.
 pub(super) fn reject_utf_16(text: &[u8], source: &str) -> anyhow::Result<()> {
-    if UTF_16_MARKS.iter().any(|mark| text.starts_with(mark)) {
+    if raftlog_text::is_utf_16(text) {
         bail!("{source} is UTF-16: {ADVICE}");
     }
     Ok(())

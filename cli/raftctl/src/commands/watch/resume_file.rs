@@ -37,10 +37,8 @@ impl WatchResumeFile {
         match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(self.failure("read", &error)),
-            Ok(_) => {
-                Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned())
-                    .filter(|token| !token.is_empty()))
-            }
+            Ok(_) => Ok(Some(raftlog_text::text_without_mark(&text).trim().to_owned())
+                .filter(|token| !token.is_empty())),
         }
     }
 
