@@ -9,7 +9,15 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use crate::compression;
 use crate::corruption::ChunkCorruption;
 use crate::record::{ChunkDeltaEncodingBase, RECORD_BYTES_MAX, TOMBSTONE_GROWTH_MAX};
-use crate::table::ChunkFormat;
+
+/// The two formats of a chunk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChunkFormat {
+    /// It has a record for each operation. Feature level 5 has only this format.
+    Dense,
+    /// It may have holes, and ends with their cutoffs.
+    WithHoles,
+}
 
 /// A block ends with the record by which it reaches this length. Longer blocks compress a little better, and make single reads slower.
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;

@@ -5,11 +5,12 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
+use crate::block::ChunkFormat;
 use crate::block::{BLOCK_BYTES, BLOCK_BYTES_MAX, BLOCK_OPERATIONS_MAX, ChunkBlock};
 use crate::compression;
 use crate::corruption::ChunkCorruption;
 use crate::record::{ChunkDeltaEncodingBase, TOMBSTONE_GROWTH_MAX};
-use crate::table::{self, BLOCKS_MAX, CHUNK_BYTES_MAX, ChunkFormat, UNCOMPRESSED_BYTES_MAX};
+use crate::table::{self, BLOCKS_MAX, CHUNK_BYTES_MAX, UNCOMPRESSED_BYTES_MAX};
 
 /// The hashes of a tombstone take this many bytes, because they do not compress.
 const TOMBSTONE_STORED_BYTES: usize = 16;

@@ -7,7 +7,7 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
-use crate::block::{ChunkBlock, check_part};
+use crate::block::{ChunkBlock, ChunkFormat, check_part};
 use crate::corruption::ChunkCorruption;
 
 /// Maximum size of a new chunk, so that replacing one takes little time and space.
@@ -40,15 +40,6 @@ const fn header_bytes(blocks: usize) -> usize {
 /// The length of header and table for this many blocks.
 pub(crate) const fn header_and_table_bytes(blocks: usize) -> usize {
     header_bytes(blocks) + blocks.div_ceil(BLOCKS_PER_PAGE) * PAGE_FIXED_BYTES + blocks * PAGE_BYTES_PER_BLOCK
-}
-
-/// The two formats of a chunk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ChunkFormat {
-    /// It has a record for each operation. Feature level 5 has only this format.
-    Dense,
-    /// It may have holes, and ends with their cutoffs.
-    WithHoles,
 }
 
 /// The beginning of a chunk.

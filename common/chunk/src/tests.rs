@@ -121,7 +121,7 @@ fn a_block_with_a_valid_crc_cannot_expand_beyond_its_limit() {
             stored_bytes: bomb.len(),
             uncompressed_bytes,
             crc: crc32fast::hash(&bomb),
-            format: table::ChunkFormat::Dense,
+            format: block::ChunkFormat::Dense,
             before: OperationPosition::default(),
             last: orders(1)[0].position(),
         };

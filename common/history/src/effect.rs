@@ -10,7 +10,7 @@ use raftlog_storage::{DataFileName, DiskIoOp, DiskOpId, WalAppendTicket};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 
-use crate::log::chunks::DamagedChunk;
+use crate::log::chunks::{ChunkDecompressionJob, DamagedChunk};
 use crate::log::compression::ChunkCompressionJob;
 use crate::log::erasure::search::ErasureChunkSearch;
 use crate::log::request::DiskReadPurpose;
@@ -22,6 +22,8 @@ pub enum ReplicatorLogEffect {
     Disk(DiskOpId, DiskIoOp),
     /// Run this, and pass the result to [`ReplicatorLog::compressed`](crate::ReplicatorLog::compressed). At most two are pending at a time.
     Compress(ChunkCompressionJob),
+    /// Run this, and pass the result to [`ReplicatorLog::decompressed`](crate::ReplicatorLog::decompressed). Each read has one at most.
+    Decompress(ChunkDecompressionJob),
     /// Carry this out, and pass the result to [`ReplicatorLog::searched`](crate::ReplicatorLog::searched). Only one is pending at a time.
     Search(ErasureChunkSearch),
     /// Call [`ReplicatorLog::woken`](crate::ReplicatorLog::woken) after this delay. Only one delay is pending at a time.

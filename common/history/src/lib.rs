@@ -1,4 +1,4 @@
-//! The log of a replicator: its operations in memory and on disk, how far they are committed, and how many are kept.
+//! The log of a replicator: its committed operations in memory and on disk, and how many are kept.
 //!
 //! The module `log` is pure: no I/O, no clock, no threads. It returns [`ReplicatorLogEffect`]s, and knows nothing of nodes' streams or of executors.
 //! [`open`] recovers a [`ReplicatorLog`] from a data directory, and a [`ReplicatorLogReader`] is the view for those who must not change it.
@@ -16,15 +16,17 @@ pub use effect::{
     ReplicatorLogEffectSink, TooManyPendingError,
 };
 pub use log::ages::CommitTimeIndex;
-pub use log::chain::TimestampedLogPosition;
-pub use log::chunks::{DamagedChunk, ScrubSchedule, StoredChunk, file_of};
+pub use log::chain::TimedPosition;
+pub use log::chunks::{
+    ChunkDecompressionJob, ChunkDecompressionResult, DamagedChunk, ScrubSchedule, StoredChunk, file_of,
+};
 pub use log::compaction::LogCompactionState;
 pub use log::compression::{ChunkCompressionJob, ChunkCompressionResult};
 pub use log::durable_state::{ReplicatorDurableState, SealedHistoryState};
 pub use log::erasure::audit::ErasureAuditStatus;
 pub use log::erasure::search::ErasureChunkSearch;
-pub use log::expiry::ExpiryProgress;
-pub use log::identity::{ReplicatorNodeBinding, STORE_IDENTITY};
+pub use log::expiry_progress::ExpiryProgress;
+pub use log::identity::{NodePairing, STORE_IDENTITY};
 pub use log::offline::{
     HistoryDirectoryWriter, HistoryForkPoint, OfflineReplicatorLog, OfflineReplicatorLogError,
     RecoveryReexecutionPolicy, TruncateAtForkOutcome, keep_shared,

@@ -6,9 +6,6 @@ use raftlog_time::UnixMicros;
 use crate::attributes::SubmitterIdentity;
 use crate::submission::SubmissionOperations;
 
-/// The subjects of all schedules begin with this.
-pub const SCHEDULE_PREFIX: &[u8] = b"$schedule/";
-
 /// The use that a proposal makes of schedules. A later variant needs all that an earlier variant needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum ScheduleUse {

@@ -24,7 +24,7 @@ use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::driver::leader_commit::SharedCommitIndex;
-use crate::forecast::VolumeForecaster;
+use crate::forecast::forecaster::VolumeForecaster;
 use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
 use crate::pool_capacity::QueuePoolCapacity;
 use crate::telemetry::timings::NodeLatencyStats;

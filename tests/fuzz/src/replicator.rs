@@ -235,6 +235,9 @@ impl ReplicatorFuzzHarness {
             for effect in effects {
                 match effect {
                     ReplicatorCoreEffect::Disk(id, op) => self.disk_queue.push_back((id, op)),
+                    ReplicatorCoreEffect::Decompress(job) => {
+                        self.core.handle(ReplicatorCoreEvent::Decompressed(job.run()));
+                    }
                     ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => {
                         self.executing.push_back(run.operations)
                     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_executors::scheduler::DeliverySchedulerInitialState;
+use raftlog_executors::scheduler::SchedulerTakeover;
 use raftlog_model::ids::{NodeNumber, OperationIndex, Term};
 
 use crate::violation::{InvariantResult, check_invariant};
@@ -56,7 +56,7 @@ impl ParkingInvariantChecker {
     pub(crate) fn taken_over(
         &self,
         node: NodeNumber,
-        takeover: &DeliverySchedulerInitialState,
+        takeover: &SchedulerTakeover,
         term: Option<Term>,
         executed: OperationIndex,
     ) -> InvariantResult {

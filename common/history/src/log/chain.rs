@@ -6,14 +6,14 @@ use raftlog_time::UnixMicros;
 
 /// A position in the log, with everything that the next operation is checked against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct TimestampedLogPosition {
+pub struct TimedPosition {
     /// The operation.
     pub position: OperationPosition,
     /// The time of the operation; 0 if it has none, or if only its position is known.
     pub time: UnixMicros,
 }
 
-impl TimestampedLogPosition {
+impl TimedPosition {
     /// The position and the time of an operation.
     pub fn of(operation: &LogOperation) -> Self {
         let time = operation.attributes.as_ref().map(|attributes| attributes.time);
@@ -47,7 +47,7 @@ impl TimestampedLogPosition {
     }
 }
 
-impl From<OperationPosition> for TimestampedLogPosition {
+impl From<OperationPosition> for TimedPosition {
     fn from(position: OperationPosition) -> Self {
         Self {
             position,

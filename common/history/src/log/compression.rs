@@ -10,7 +10,7 @@ use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::DiskIoOp;
 
 use super::chunks::{ChunkFileError, StoredChunk, file_of};
-use super::erasure::audit::{InspectedChunk, inspect};
+use super::erasure::inspection::{InspectedChunk, inspect};
 use super::expiry::job::{ChunkExpiryJob, ChunkExpiryReport};
 
 /// See [`ChunkCompressionJob::pause_per_work`].

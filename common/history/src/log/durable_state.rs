@@ -11,7 +11,7 @@ use raftlog_storage::StorageOpenError;
 use raftlog_time::UnixMicros;
 
 use crate::log::ages::CommitTimeIndex;
-use crate::log::expiry::ExpiryProgress;
+use crate::log::expiry_progress::ExpiryProgress;
 
 /// The state in every write to the log. No position in it is beyond the operations that were written before or
 /// with it, except after a restored snapshot: then all three positions are that of the snapshot, and the log

@@ -13,7 +13,7 @@ pub const STORE_IDENTITY: DiskOpId = DiskOpId(u64::MAX);
 
 /// The cluster and the member that the data directory belongs to.
 #[derive(Debug)]
-pub struct ReplicatorNodeBinding {
+pub struct NodePairing {
     /// Absent until the replicator has met a node. It changes only to a cluster that was recovered from it.
     cluster: Option<ClusterId>,
     /// The member ID of the last paired node.
@@ -22,7 +22,7 @@ pub struct ReplicatorNodeBinding {
     storing: Option<DataDirectoryIdentity>,
 }
 
-impl ReplicatorNodeBinding {
+impl NodePairing {
     pub(super) fn new(stored: DataDirectoryIdentity) -> Self {
         Self {
             cluster: stored.cluster,

@@ -9,6 +9,7 @@ pub(crate) mod compression;
 pub(crate) mod durable_state;
 pub(crate) mod erasure;
 pub(crate) mod expiry;
+pub(crate) mod expiry_progress;
 pub(crate) mod identity;
 pub(crate) mod offline;
 pub(crate) mod reader;
@@ -37,8 +38,8 @@ use raftlog_time::UnixMicros;
 use super::config::ReplicatorLogConfig;
 use super::effect::{LogStorageNotice, ReplicatorLogDiskEvent, ReplicatorLogEffect};
 use crate::effect::ReplicatorLogEffectSink;
-use chain::TimestampedLogPosition;
-use chunks::{ChunkStore, ScrubSchedule};
+use chain::TimedPosition;
+use chunks::{ChunkDecompressionResult, ChunkStore, ScrubSchedule};
 use compaction::LogCompactionState;
 use durable_state::{ReplicatorDurableState, SealedHistoryState};
 use erasure::{AUDIT_CHUNK, LogErasureState};
@@ -149,7 +150,7 @@ impl ReplicatorLog {
             dropped: state.base,
             base_continues: state.base_continues,
             attributes_from: state.attributes_from,
-            tail: LogTail::at(TimestampedLogPosition {
+            tail: LogTail::at(TimedPosition {
                 position: state.commit,
                 time: state.commit_time,
             }),
@@ -194,7 +195,7 @@ impl ReplicatorLog {
     }
 
     /// The position that the next operation has to continue.
-    pub fn end(&self) -> TimestampedLogPosition {
+    pub fn end(&self) -> TimedPosition {
         self.tail.end()
     }
 
@@ -480,7 +481,7 @@ impl ReplicatorLog {
         );
     }
 
-    /// Returns the disk operations that earlier calls have queued.
+    /// Returns the disk operations and decompressions that earlier calls have queued.
     pub fn start_disk_operations(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         // A start has to find every pending erasure, and with a cap every pending schedule.
         if self.config.cap.is_none() && self.erasures.pending.first_after(OperationIndex(0)).is_none() {
@@ -493,6 +494,9 @@ impl ReplicatorLog {
         self.chunks.store_manifest_when_due();
         for (id, op) in std::mem::take(&mut self.chunks.ops) {
             effects.push(ReplicatorLogEffect::Disk(id, op));
+        }
+        for job in self.chunks.decompressions.drain(..) {
+            effects.push(ReplicatorLogEffect::Decompress(job));
         }
         for damaged in std::mem::take(&mut self.chunks.findings) {
             effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Damaged {
@@ -541,6 +545,12 @@ impl ReplicatorLog {
         }
         let events = self.wal.complete(id, outcome)?.into_iter();
         Ok(events.filter_map(|event| self.wal_event(event)).collect())
+    }
+
+    /// Takes the result of a [`ReplicatorLogEffect::Decompress`].
+    pub fn decompressed(&mut self, result: ChunkDecompressionResult) -> Option<ReplicatorLogDiskEvent> {
+        let finished = self.chunks.decompressed(result)?;
+        self.finish_read(finished)
     }
 
     fn wal_event(&mut self, event: WalEvent<OperationRecord>) -> Option<ReplicatorLogDiskEvent> {

@@ -17,10 +17,10 @@ use raftlog_storage::{
 
 use crate::config::ReplicatorLogConfig;
 use crate::log::ReplicatorLog;
-use crate::log::chain::TimestampedLogPosition;
+use crate::log::chain::TimedPosition;
 use crate::log::chunks::ChunkStore;
 use crate::log::durable_state::{NewerStateVersion, ReplicatorDurableState};
-use crate::log::identity::ReplicatorNodeBinding;
+use crate::log::identity::NodePairing;
 use crate::log::record::OperationRecord;
 use crate::log::schedules::{PendingScheduleSettings, is_of_schedule};
 
@@ -33,7 +33,7 @@ use crate::log::schedules::{PendingScheduleSettings, is_of_schedule};
 struct LogRecoveryState {
     /// Consecutive positions, from the commit index on. Before that is known, from the position before the first
     /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
-    positions: VecDeque<TimestampedLogPosition>,
+    positions: VecDeque<TimedPosition>,
     /// The first record, until the position before it is known.
     unverified_first: Option<LogOperation>,
     /// The erasures, cutoffs and schedules that no state has shown to be committed yet.
@@ -51,7 +51,7 @@ pub fn open(
     config: &ReplicatorLogConfig,
     disk: &mut dyn DiskBackend,
     random: &mut dyn rand::Rng,
-) -> Result<(ReplicatorNodeBinding, ReplicatorLog, ReplicatorDurableState), StorageOpenError> {
+) -> Result<(NodePairing, ReplicatorLog, ReplicatorDurableState), StorageOpenError> {
     let (binding, mut log, state) = read(config, disk, random)?;
     if log.wal.last_index() > state.commit.index {
         log.wal.append(WalAppend {
@@ -67,7 +67,7 @@ pub(super) fn read(
     config: &ReplicatorLogConfig,
     disk: &mut dyn DiskBackend,
     random: &mut dyn rand::Rng,
-) -> Result<(ReplicatorNodeBinding, ReplicatorLog, ReplicatorDurableState), StorageOpenError> {
+) -> Result<(NodePairing, ReplicatorLog, ReplicatorDurableState), StorageOpenError> {
     let directory = disk.directory();
     let found = DataDirectoryIdentity::load(disk)?;
     if let Some(identity) = &found {
@@ -117,7 +117,7 @@ pub(super) fn read(
     log.schedules = recovering.schedules.unwrap_or_default();
     log.recover_erasures(recovering.erasures);
     log.recover_cutoffs(&recovering.expiry_records);
-    Ok((ReplicatorNodeBinding::new(identity), log, state))
+    Ok((NodePairing::new(identity), log, state))
 }
 
 impl LogRecoveryState {
@@ -180,7 +180,7 @@ impl LogRecoveryState {
         if self.positions.is_empty() {
             self.positions.extend(previous);
         }
-        self.positions.push_back(TimestampedLogPosition::of(operation));
+        self.positions.push_back(TimedPosition::of(operation));
         if ErasureSelection::of(operation).is_some()
             || operation.expiry_record().is_some()
             || is_of_schedule(operation)
@@ -205,13 +205,13 @@ impl LogRecoveryState {
     }
 
     /// The position before `index`, if the state contains it.
-    fn position_before(&self, index: OperationIndex) -> Option<TimestampedLogPosition> {
-        let commit = TimestampedLogPosition {
+    fn position_before(&self, index: OperationIndex) -> Option<TimedPosition> {
+        let commit = TimedPosition {
             position: self.state.commit,
             time: self.state.commit_time,
         };
         let known = [
-            TimestampedLogPosition::default(),
+            TimedPosition::default(),
             commit,
             self.state.before_segments().into(),
         ];
@@ -267,7 +267,7 @@ impl LogRecoveryState {
         {
             check_continuity(first, previous)?;
             // The position of the first record may be gone already, if later operations were committed.
-            let adjoins = |front: &TimestampedLogPosition| front.position.index == first.index;
+            let adjoins = |front: &TimedPosition| front.position.index == first.index;
             if self.positions.front().is_some_and(adjoins) {
                 self.positions.push_front(previous);
             }
@@ -354,7 +354,7 @@ impl LogRecoveryState {
 }
 
 /// Checks that an operation continues the log after `previous`.
-fn check_continuity(operation: &LogOperation, timed: TimestampedLogPosition) -> anyhow::Result<()> {
+fn check_continuity(operation: &LogOperation, timed: TimedPosition) -> anyhow::Result<()> {
     let previous = timed.position;
     if previous.index.checked_add(1) != Some(operation.first_index()) {
         bail!(

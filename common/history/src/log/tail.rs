@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
-use super::chain::TimestampedLogPosition;
+use super::chain::TimedPosition;
 
 /// The most recent operations. Older ones are read back from disk.
 #[derive(Debug)]
 pub(super) struct LogTail {
     /// The last operation, or the position that the log begins after.
-    end: TimestampedLogPosition,
+    end: TimedPosition,
     /// Consecutive operations up to `end`.
     recent: VecDeque<LogOperation>,
     recent_bytes: usize,
@@ -19,7 +19,7 @@ pub(super) struct LogTail {
 
 impl LogTail {
     /// The tail of a log that ends here, and has no operation in memory.
-    pub(super) fn at(end: TimestampedLogPosition) -> Self {
+    pub(super) fn at(end: TimedPosition) -> Self {
         Self {
             end,
             recent: VecDeque::new(),
@@ -27,7 +27,7 @@ impl LogTail {
         }
     }
 
-    pub(super) fn end(&self) -> TimestampedLogPosition {
+    pub(super) fn end(&self) -> TimedPosition {
         self.end
     }
 
@@ -53,7 +53,7 @@ impl LogTail {
             self.last().index + 1,
             "the log has no gaps"
         );
-        self.end = TimestampedLogPosition::of(&operation);
+        self.end = TimedPosition::of(&operation);
         self.recent_bytes += operation.weight();
         self.recent.push_back(operation);
     }
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     fn tail_of(last: u64) -> LogTail {
-        let mut tail = LogTail::at(TimestampedLogPosition::default());
+        let mut tail = LogTail::at(TimedPosition::default());
         for index in 1..=last {
             tail.push(LogOperation {
                 index: OperationIndex(index),

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::codec::{LogDecodeError, put_bytes};
-use crate::schedule::SCHEDULE_PREFIX;
+
+/// The subjects of all schedules begin with this.
+pub const SCHEDULE_PREFIX: &[u8] = b"$schedule/";
 
 /// The longest subject, in bytes.
 pub const SUBJECT_BYTES_MAX: usize = 256;

@@ -11,7 +11,7 @@ use crate::codec::{LogDecodeError, get_bytes, get_flag, get_u64, put_bytes};
 
 pub use envelope::{
     ENVELOPE_BYTES_MAX, EncodedSubjectAndHeaders, HEADERS_BYTES_MAX, HEADERS_MAX, InvalidSubjectOrHeaders,
-    LEGACY_HEADERS_MAX, SUBJECT_BYTES_MAX, TRACE_HEADERS, check_subject,
+    LEGACY_HEADERS_MAX, SCHEDULE_PREFIX, SUBJECT_BYTES_MAX, TRACE_HEADERS, check_subject,
 };
 
 /// The subject of an erasure.

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRule, ExpiryRules};
 use crate::attributes::EncodedSubjectAndHeaders;
+use crate::attributes::SCHEDULE_PREFIX;
 use crate::ids::OperationIndex;
-use crate::schedule::SCHEDULE_PREFIX;
 
 /// A record names this many consumers with unfinished operations at most, and sums up the others for each prefix.
 const NAMED_CONSUMERS_MAX: usize = 32;

@@ -58,7 +58,7 @@ use rand_chacha::ChaCha8Rng;
 pub use api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId};
 use consumer::views::stored::StoredConsumerView;
 pub use effect::ConsumerEffect;
-use epoch::ConsumerLeaderEpochState;
+use epoch::ConsumerEpoch;
 use log_clock::LogClock;
 pub use read::{
     ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
@@ -144,7 +144,7 @@ pub struct ConsumerCore {
     context: ConsumerContext,
     /// The parts of the table that the node has sent so far. The next epoch begins from them.
     loaded: ReplicatedKvTable,
-    epoch: Option<ConsumerLeaderEpochState>,
+    epoch: Option<ConsumerEpoch>,
     /// The process is about to end, so no further epoch begins.
     is_stopping: bool,
 }
@@ -183,7 +183,7 @@ impl ConsumerCore {
             (ConsumersControl::Begin(number), _) => {
                 let table = self.end_epoch();
                 if !self.is_stopping {
-                    let mut epoch = ConsumerLeaderEpochState::begin(now, number, &table, &mut self.context)?;
+                    let mut epoch = ConsumerEpoch::begin(now, number, &table, &mut self.context)?;
                     epoch.apply_cutoffs(now, &ExpiryCutoffs::new(), &mut self.context);
                     self.epoch = Some(epoch);
                 }
@@ -243,7 +243,7 @@ impl ConsumerCore {
             && !self
                 .epoch
                 .as_ref()
-                .is_some_and(ConsumerLeaderEpochState::is_storing_last_state)
+                .is_some_and(ConsumerEpoch::is_storing_last_state)
     }
 
     /// Changes [`ConsumerLimits::pool_size`]. The queues beyond a lower size stay open.
@@ -253,30 +253,24 @@ impl ConsumerCore {
 
     /// Whether calls are served now.
     pub fn is_serving(&self) -> bool {
-        self.epoch
-            .as_ref()
-            .is_some_and(ConsumerLeaderEpochState::is_serving)
+        self.epoch.as_ref().is_some_and(ConsumerEpoch::is_serving)
     }
 
     /// Whether workers or clients wait for new operations, so that the node should report commits without delay.
     pub fn has_waiting_clients(&self) -> bool {
         self.epoch
             .as_ref()
-            .is_some_and(ConsumerLeaderEpochState::has_waiting_clients)
+            .is_some_and(ConsumerEpoch::has_waiting_clients)
     }
 
     /// The number of retries of all queues that run in steps, and are not committed yet.
     pub fn bulk_retry_count(&self) -> usize {
-        self.epoch
-            .as_ref()
-            .map_or(0, ConsumerLeaderEpochState::bulk_retry_count)
+        self.epoch.as_ref().map_or(0, ConsumerEpoch::bulk_retry_count)
     }
 
     /// The weight of all operations in memory.
     pub fn cached_bytes(&self) -> usize {
-        self.epoch
-            .as_ref()
-            .map_or(0, ConsumerLeaderEpochState::cached_bytes)
+        self.epoch.as_ref().map_or(0, ConsumerEpoch::cached_bytes)
     }
 
     /// Returns a consumer as a checkpoint would store it now, including uncommitted commands. The simulator checks the invariant with it.
@@ -379,6 +373,6 @@ impl ConsumerCore {
     pub fn deadline(&self) -> MonotonicTime {
         self.epoch
             .as_ref()
-            .map_or(MonotonicTime::NEVER, ConsumerLeaderEpochState::deadline)
+            .map_or(MonotonicTime::NEVER, ConsumerEpoch::deadline)
     }
 }

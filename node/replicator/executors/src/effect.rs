@@ -14,8 +14,8 @@ use raftlog_time::UnixMicros;
 use thiserror::Error;
 
 use crate::scheduler::{
-    DeliveryProgressReport, DeliverySchedulerInitialState, ExecutorAdminCommand, ExecutorCommandId,
-    ExecutorCommandRejection,
+    DeliveryProgressReport, ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection,
+    SchedulerTakeover,
 };
 use crate::snapshot_header::STATE_HEADER_BYTES;
 
@@ -62,7 +62,7 @@ pub enum ExecutorRequest {
     /// The executor `http` or `exec` begins an epoch with these parked operations. It precedes the first [`ExecutorRequest::Execute`] of the epoch.
     TakeOver {
         /// The state that earlier epochs have left.
-        takeover: DeliverySchedulerInitialState,
+        takeover: SchedulerTakeover,
         /// As in [`ExecutorOperationBatch`].
         leader_term: Option<Term>,
     },

@@ -22,7 +22,7 @@ use raftlog_replicate_log::schedule_batch::BATCH_FIRINGS_MAX;
 use raftlog_time::MonotonicTime;
 
 pub use query::{ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult};
-use walk::{EpochScheduleWalk, ScheduleWalkRequest};
+use walk::{ScheduleWalk, ScheduleWalkRequest};
 
 /// The bounds of the walk. Only tests change them, to reach them with little data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Default for ScheduleWalkLimits {
 pub struct ScheduleWalker {
     limits: ScheduleWalkLimits,
     has_schedules: bool,
-    walk: Option<EpochScheduleWalk>,
+    walk: Option<ScheduleWalk>,
     last_query: ScheduleQueryId,
 }
 
@@ -80,7 +80,7 @@ impl ScheduleWalker {
     pub fn control(&mut self, now: MonotonicTime, control: &ConsumersControl) {
         match (control, &mut self.walk) {
             (ConsumersControl::Begin(epoch), walk) => {
-                *walk = Some(EpochScheduleWalk::begin(now, *epoch, self.limits));
+                *walk = Some(ScheduleWalk::begin(now, *epoch, self.limits));
             }
             (ConsumersControl::End, walk) => *walk = None,
             _ => {}
@@ -118,6 +118,6 @@ impl ScheduleWalker {
     /// When to poll again without an event.
     pub fn deadline(&self) -> MonotonicTime {
         let walk = self.walk.as_ref().filter(|_| self.has_schedules);
-        walk.map_or(MonotonicTime::NEVER, EpochScheduleWalk::deadline)
+        walk.map_or(MonotonicTime::NEVER, ScheduleWalk::deadline)
     }
 }

@@ -63,7 +63,7 @@ struct ScheduleRoundPlan {
 }
 
 #[derive(Debug)]
-pub(crate) struct EpochScheduleWalk {
+pub(crate) struct ScheduleWalk {
     epoch: u64,
     last_proposal: u64,
     /// The proposal that has no answer yet.
@@ -88,7 +88,7 @@ pub(crate) struct EpochScheduleWalk {
     obstacle: ScheduleWalkObstacle,
 }
 
-impl EpochScheduleWalk {
+impl ScheduleWalk {
     pub(crate) fn begin(now: MonotonicTime, epoch: u64, limits: ScheduleWalkLimits) -> Self {
         Self {
             epoch,

@@ -8,8 +8,8 @@ use raftlog_executors::{
     ExecutionEffect, ExecutorDiagnosticEvent, ExecutorRequest, ExecutorSnapshotState, ExecutorStateLostError,
 };
 use raftlog_history::{
-    ChunkCompressionJob, HistoryForkPoint, LogStorageNotice, OperationFetchError, ReplicatorLogEffect,
-    TooManyPendingError,
+    ChunkCompressionJob, ChunkDecompressionJob, HistoryForkPoint, LogStorageNotice, OperationFetchError,
+    ReplicatorLogEffect, TooManyPendingError,
 };
 use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::proposal::ReplicatorProposal;
@@ -31,6 +31,8 @@ pub enum ReplicatorCoreEffect {
     /// Run this, preferably on another thread. [`ReplicatorCoreEvent::Compressed`](super::ReplicatorCoreEvent::Compressed) returns the result. Only one is pending at a
     /// time.
     Compress(ChunkCompressionJob),
+    /// Run this, and report [`ReplicatorCoreEvent::Decompressed`](super::ReplicatorCoreEvent::Decompressed).
+    Decompress(ChunkDecompressionJob),
     /// Carry this out, and return the result as [`ReplicatorCoreEvent::Searched`](super::ReplicatorCoreEvent::Searched).
     Search(raftlog_history::ErasureChunkSearch),
     /// Send the position to the node, before anything else on the stream.
@@ -97,6 +99,7 @@ impl From<ReplicatorLogEffect> for ReplicatorCoreEffect {
         match effect {
             ReplicatorLogEffect::Disk(id, op) => Self::Disk(id, op),
             ReplicatorLogEffect::Compress(compression) => Self::Compress(compression),
+            ReplicatorLogEffect::Decompress(job) => Self::Decompress(job),
             ReplicatorLogEffect::Search(search) => Self::Search(search),
             ReplicatorLogEffect::WakeIn(delay) => Self::WakeIn(delay),
             ReplicatorLogEffect::Committed(commit) => {

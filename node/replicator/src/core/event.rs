@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftlog_executors::ExecutorEvent;
-use raftlog_history::ChunkCompressionResult;
+use raftlog_history::{ChunkCompressionResult, ChunkDecompressionResult};
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{ChunkRange, NodeHandshake, ReplicatorStreamId, ToReplicator};
@@ -46,6 +46,8 @@ pub enum ReplicatorCoreEvent {
     Disk(DiskOpId, Result<DiskOpOutcome, DiskError>),
     /// The result of an [`ReplicatorCoreEffect::Compress`](super::ReplicatorCoreEffect::Compress).
     Compressed(ChunkCompressionResult),
+    /// The blocks of a read are expanded.
+    Decompressed(ChunkDecompressionResult),
     /// The result of an [`ReplicatorCoreEffect::Search`](super::ReplicatorCoreEffect::Search).
     Searched(BTreeSet<ChunkRange>),
     /// The erasure with this index, and all earlier ones, have waited long enough for others that could share their pass.

@@ -18,6 +18,7 @@
 //!             match effect {
 //!                 ReplicatorCoreEffect::Disk(id, op) => replicator.handle(ReplicatorCoreEvent::Disk(id, disk.execute(&op))),
 //!                 ReplicatorCoreEffect::Compress(work) => replicator.handle(ReplicatorCoreEvent::Compressed(work.run())),
+//!                 ReplicatorCoreEffect::Decompress(job) => replicator.handle(ReplicatorCoreEvent::Decompressed(job.run())),
 //!                 ReplicatorCoreEffect::Search(search) => replicator.handle(ReplicatorCoreEvent::Searched(search.by_range())),
 //!                 other => others.push(other),
 //!             }

@@ -2,6 +2,7 @@
 
 mod config;
 mod consumers;
+mod directory;
 mod driver;
 mod executor_record;
 mod executor_status;
@@ -11,9 +12,11 @@ pub mod fuzzing;
 mod grpc;
 mod handle;
 mod listen;
+mod listeners;
 mod outbox;
 mod run;
 mod shared_request;
+mod tasks;
 mod telemetry;
 
 use std::ffi::OsString;

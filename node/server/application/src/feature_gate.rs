@@ -3,8 +3,8 @@
 //! this version appends such a call.
 
 use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::attributes::SCHEDULE_PREFIX;
 use raftlog_model::expiry::EXPIRE_SUBJECT;
-use raftlog_model::schedule::SCHEDULE_PREFIX;
 use raftlog_model::submission::Submission;
 use raftlog_model::table::KvTableGroupChange;
 use raftlog_time::UnixMicros;

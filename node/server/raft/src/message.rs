@@ -170,15 +170,6 @@ pub enum ReportedExecutor {
 }
 
 impl ReportedExecutor {
-    /// The executor with this `kind` in its status.
-    pub fn of_kind(kind: &str) -> Self {
-        match kind {
-            "none" => Self::None,
-            "log" => Self::Log,
-            _ => Self::Other,
-        }
-    }
-
     /// Whether it is known to be another executor than `none`.
     pub fn executes(self) -> bool {
         matches!(self, Self::Log | Self::Other)

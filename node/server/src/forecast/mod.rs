@@ -1,17 +1,18 @@
 //! Forecasts when the volumes of the node and of its replicator are full. They may be the same volume, or two. `trend` has the rule, and
 //! this module gives it readings.
 
+pub(crate) mod forecaster;
 mod trend;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raftlog_core::{HistoryState, NodeCoreStatus, headroom_bytes};
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
-use raftlog_proto::v1::{VolumeForecast, VolumeUsage};
+use raftlog_proto::v1::VolumeUsage;
 
 use crate::handle::NodeCoreHandle;
+use forecaster::MemberVolumeForecasts;
 use trend::{VolumeReading, VolumeTrend};
 
 /// The time between two readings.
@@ -20,40 +21,6 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const NODE_PARTS: u64 = 4;
 /// On a large volume, they take at most this much, unless a state machine is large.
 const NODE_BYTES_MAX: u64 = 4 << 30;
-
-/// The latest forecasts of a member.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct MemberVolumeForecasts {
-    /// `None` until the volume is measured.
-    pub(crate) node: Option<VolumeForecast>,
-    /// `None` while the replicator does not report.
-    pub(crate) replicator: Option<VolumeForecast>,
-}
-
-/// Holds the replicator's report and the forecasts. Clones share them.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct VolumeForecaster(Arc<Mutex<VolumeForecasterState>>);
-
-#[derive(Debug, Default)]
-struct VolumeForecasterState {
-    replicator_usage: Option<VolumeUsage>,
-    forecasts: MemberVolumeForecasts,
-}
-
-impl VolumeForecaster {
-    fn state(&self) -> MutexGuard<'_, VolumeForecasterState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Takes a report of the replicator, or `None` when its stream has ended.
-    pub(crate) fn replicator_reported(&self, usage: Option<VolumeUsage>) {
-        self.state().replicator_usage = usage;
-    }
-
-    pub(crate) fn latest(&self) -> MemberVolumeForecasts {
-        self.state().forecasts
-    }
-}
 
 /// Renews the forecasts for as long as the node runs.
 pub(crate) async fn run(core: NodeCoreHandle) {
@@ -67,13 +34,13 @@ pub(crate) async fn run(core: NodeCoreHandle) {
             replicator_trend = VolumeTrend::default();
         }
         let space = Some(core.space()).filter(|space| space.bytes > 0);
-        let usage = core.forecaster().state().replicator_usage;
+        let usage = core.forecaster().replicator_usage();
         let usage = usage.filter(|usage| usage.bytes > 0);
         let forecasts = MemberVolumeForecasts {
             node: space.map(|space| node_trend.observe(now, node_reading(space, &status))),
             replicator: usage.map(|usage| replicator_trend.observe(now, replicator_reading(usage, &status))),
         };
-        core.forecaster().state().forecasts = forecasts;
+        core.forecaster().publish(forecasts);
         tokio::time::sleep(INTERVAL).await;
     }
 }

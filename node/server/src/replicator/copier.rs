@@ -17,12 +17,10 @@ use tonic::Status;
 use crate::handle::NodeCoreHandle;
 use crate::peers::connect::PeerDialer;
 use crate::peers::connections::PeerConnectionPool;
-use crate::replicator::member_history::response_to;
+use crate::replicator::member_history::{COPY_RESPONSE_TIMEOUT, response_to};
 
 /// The time after which a member counts as dead if it responds to neither a connection attempt nor a ping.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for a response, which may come from a cold disk and over a slow link.
-pub(super) const COPY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The failures of one member are logged at most this often.
 const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 

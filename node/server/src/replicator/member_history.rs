@@ -26,9 +26,10 @@ use tonic::{Code, Request, Status};
 use crate::handle::NodeCoreHandle;
 use crate::peers::connect::PeerDialer;
 use crate::peers::connections::PeerConnectionPool;
-use crate::replicator::copier::COPY_RESPONSE_TIMEOUT;
 use crate::replicator::hashes::OptionalReplicatorClient;
 
+/// The time for the response to a copy, which may come from a cold disk and over a slow link.
+pub(super) const COPY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of the replicator's requests in progress. The replicator waits for fewer, but those that it has abandoned count here too.
 const REQUESTS_MAX: usize = 32;
 /// A member that takes longer to respond counts as unresponsive.
@@ -182,7 +183,7 @@ impl HistoryRequestRouter {
             .replicator
             .executor
             .as_ref()
-            .is_some_and(|executor| executor.kind == "state-machine")
+            .is_some_and(|executor| executor.is_state_machine())
         {
             erasure.set_state(ErasureState::Blocked);
             erasure.message =

@@ -9,5 +9,6 @@ pub(crate) mod link;
 pub(crate) mod member_cutoffs;
 pub(crate) mod member_history;
 pub(crate) mod results;
+pub(crate) mod schedule_outcomes;
 pub(crate) mod subjects;
 pub(crate) mod verdict_file;

@@ -18,7 +18,7 @@ use raftlog_proto::v1;
 use raftlog_storage::DiskIoOp;
 use raftlog_time::UnixMicros;
 
-use crate::forecast::MemberVolumeForecasts;
+use crate::forecast::forecaster::MemberVolumeForecasts;
 
 /// An unsigned gauge.
 pub(crate) type UnsignedGauge = Gauge<u64, AtomicU64>;

@@ -80,7 +80,6 @@ mod holder_search;
 mod in_flight;
 mod leader_preference;
 mod liveness;
-mod loads;
 mod operation_log;
 mod options;
 #[doc(hidden)]

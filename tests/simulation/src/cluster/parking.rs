@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_executors::scheduler::{
-    DeliveryProgressReport, DeliverySchedulerInitialState, ExecutorAdminCommand, ExecutorCommandId,
-    ExecutorCommandRejection, ParkedOperationSelection, ParkedRetryStatus, ParkedState,
-    SchedulerParkingChange,
+    DeliveryProgressReport, ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection,
+    ParkedOperationSelection, ParkedRetryStatus, ParkedState, SchedulerParkingChange, SchedulerTakeover,
 };
 use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState};
 use raftlog_model::ids::{NodeNumber, OperationIndex, Term};
@@ -121,7 +120,7 @@ impl SimCluster {
         }
     }
 
-    fn take_over(&mut self, number: NodeNumber, takeover: DeliverySchedulerInitialState, term: Option<Term>) {
+    fn take_over(&mut self, number: NodeNumber, takeover: SchedulerTakeover, term: Option<Term>) {
         let Some(replicator) = &self.pods[&number].replicator else {
             return;
         };

@@ -346,6 +346,9 @@ impl SimRecoveredMember {
                 ReplicatorCoreEffect::Disk(id, op) => self
                     .replicator
                     .handle(ReplicatorCoreEvent::Disk(id, self.replicator_disk.execute(&op))),
+                ReplicatorCoreEffect::Decompress(job) => self
+                    .replicator
+                    .handle(ReplicatorCoreEvent::Decompressed(job.run())),
                 ReplicatorCoreEffect::Compress(work) => self
                     .replicator
                     .handle(ReplicatorCoreEvent::Compressed(work.run())),

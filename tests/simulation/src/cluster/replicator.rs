@@ -146,6 +146,12 @@ impl SimCluster {
     pub(super) fn handle_replicator_effect(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
             ReplicatorCoreEffect::Disk(id, op) => self.submit_to_replicator_disk(number, id, op),
+            ReplicatorCoreEffect::Decompress(job) => {
+                // At once, as in the driver.
+                if let Some(replicator) = &mut self.pod(number).replicator {
+                    replicator.handle(ReplicatorCoreEvent::Decompressed(job.run()));
+                }
+            }
             ReplicatorCoreEffect::Compress(work) => self.finish_soon(number, SimEvent::Compress(work)),
             ReplicatorCoreEffect::Search(search) => self.search_soon(number, search),
             ReplicatorCoreEffect::Position(stream, position) => {

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_executors::scheduler::{
-    DeliveryScheduler, DeliverySchedulerEffect, DeliverySchedulerEvent, DeliverySchedulerInitialState,
-    ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection,
+    DeliveryScheduler, DeliverySchedulerEffect, DeliverySchedulerEvent, ExecutorAdminCommand,
+    ExecutorCommandId, ParkedOperationSelection, SchedulerTakeover,
 };
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
@@ -91,9 +91,9 @@ struct DeliverySimRun<'a> {
 
 impl<'a> DeliverySimRun<'a> {
     fn new(scenario: &'a DeliverySimScenario, random: ChaCha8Rng, prints_story: bool) -> Self {
-        let takeover = DeliverySchedulerInitialState {
+        let takeover = SchedulerTakeover {
             may_park: true,
-            ..DeliverySchedulerInitialState::default()
+            ..SchedulerTakeover::default()
         };
         let mut run = Self {
             scenario,

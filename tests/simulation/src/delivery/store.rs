@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raftlog_executors::scheduler::{
-    DeliveryProgressReport, DeliverySchedulerInitialState, ParkedOperationMetadata, SchedulerParkingChange,
+    DeliveryProgressReport, ParkedOperationMetadata, SchedulerParkingChange, SchedulerTakeover,
 };
 use raftlog_model::ids::OperationIndex;
 
@@ -86,10 +86,10 @@ impl SimParkingStore {
         }
     }
 
-    pub(super) fn crash(&mut self) -> DeliverySchedulerInitialState {
+    pub(super) fn crash(&mut self) -> SchedulerTakeover {
         self.unsynced.clear();
         self.current = self.durable.clone();
-        DeliverySchedulerInitialState {
+        SchedulerTakeover {
             parked: self.current.parked.values().cloned().collect(),
             settled: self
                 .current

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     fingerprint::{FIRST_ID_ORIGIN, IMPORT_ID, ImportFingerprint},
-    operation::{ImportOperation, earliest_copy_micros},
+    operation::{ImportDedupCandidate, ImportDedupCandidateKind, ImportOperation, earliest_copy_micros},
 };
 use crate::operation::original_time::{self, ORIGINAL_TIME};
 
@@ -18,29 +18,6 @@ use crate::operation::original_time::{self, ORIGINAL_TIME};
 pub(super) const CANDIDATES_MAX: usize = 4_000_000;
 /// Of the equal operations with a time, only the oldest are searched for a copy. Other writers may have appended millions.
 const TIMED_LOOKALIKES_MAX: usize = 1_024;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ImportDedupCandidateKind {
-    /// It has a header that an import adds.
-    Copy,
-    /// An original, or a copy that had no room for that header.
-    Unmarked,
-    #[default]
-    Tombstone,
-}
-
-/// An operation of the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct ImportDedupCandidate {
-    pub(super) index: u64,
-    pub(super) time_micros: u64,
-    pub(super) submitter_hash: u64,
-    pub(super) kind: ImportDedupCandidateKind,
-    /// 0 unless it is a CloudEvent.
-    pub(super) cloud_event_id: u64,
-    /// Its original time is this much before its origin, which has only microseconds.
-    pub(super) rounding_nanos: u16,
-}
 
 /// A fingerprint and an index.
 type CandidatePoolKey = (ImportFingerprint, u64);

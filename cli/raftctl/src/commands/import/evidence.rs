@@ -3,8 +3,8 @@
 use serde::Serialize;
 
 use super::{
-    candidates::{ImportDedupCandidate, ImportDedupCandidateKind, ImportDedupCandidatePool},
-    operation::ImportOperation,
+    candidates::ImportDedupCandidatePool,
+    operation::{ImportDedupCandidate, ImportDedupCandidateKind, ImportOperation},
 };
 use crate::terminal::text;
 

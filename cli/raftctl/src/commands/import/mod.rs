@@ -19,6 +19,7 @@ mod notices;
 mod operation;
 mod overlap;
 mod pass;
+mod pass_kind;
 mod permission;
 mod progress;
 mod reader;
@@ -28,6 +29,7 @@ mod search;
 mod source;
 mod splitter;
 mod submission;
+mod summary;
 mod survey;
 
 use std::{cell::RefCell, fs::File, path::PathBuf, sync::Arc, time::Duration};
@@ -41,7 +43,8 @@ use crate::{
     terminal::failure::CliError,
 };
 use formats::{DeletedEvents, ImportFormat};
-use pass::{ImportPass, ImportPassKind};
+use pass::ImportPass;
+use pass_kind::ImportPassKind;
 use progress::ImportProgress;
 use schedules::ImportScheduleCopier;
 use source::ImportSource;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::{
     ImportArgs,
     formats::{ImportFormat, ImportInputNotes},
-    progress::ImportSummary,
     retention,
+    summary::ImportSummary,
 };
 
 /// No more names of ignored fields are kept.

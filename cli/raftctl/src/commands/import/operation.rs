@@ -17,7 +17,6 @@ use raftlog_time::UnixMicros;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    candidates::ImportDedupCandidate,
     fingerprint::{IMPORT_ID, ImportFingerprint},
     formats::{ImportSourceEvent, ImportStreamStart},
 };
@@ -84,6 +83,29 @@ pub(super) struct ImportOperation {
     pub(super) stream_start: Option<ImportStreamStart>,
     /// The operation of the log that stands for it.
     pub(super) found: Option<ImportDedupCandidate>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ImportDedupCandidateKind {
+    /// It has a header that an import adds.
+    Copy,
+    /// An original, or a copy that had no room for that header.
+    Unmarked,
+    #[default]
+    Tombstone,
+}
+
+/// An operation of the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ImportDedupCandidate {
+    pub(super) index: u64,
+    pub(super) time_micros: u64,
+    pub(super) submitter_hash: u64,
+    pub(super) kind: ImportDedupCandidateKind,
+    /// 0 unless it is a CloudEvent.
+    pub(super) cloud_event_id: u64,
+    /// Its original time is this much before its origin, which has only microseconds.
+    pub(super) rounding_nanos: u16,
 }
 
 /// Checks the operations of an input in their order, and gives them their IDs.

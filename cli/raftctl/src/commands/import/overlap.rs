@@ -7,10 +7,10 @@ use raftlog_client::Error;
 
 use super::{
     ImportArgs,
-    candidates::{ImportDedupCandidateKind, ImportDedupCandidatePool},
+    candidates::ImportDedupCandidatePool,
     fingerprint::FIRST_ID_ORIGIN,
     formats::{EarlierStreamEvents, ImportStreamStart},
-    operation::ImportOperation,
+    operation::{ImportDedupCandidateKind, ImportOperation},
 };
 use crate::terminal::text;
 
@@ -233,8 +233,10 @@ pub(super) fn dropped(line: u64) -> Error {
 #[cfg(test)]
 mod tests {
     use super::super::{
-        candidates::ImportDedupCandidate,
-        operation::tests::{logged, operation},
+        operation::{
+            ImportDedupCandidate,
+            tests::{logged, operation},
+        },
         reader::tests::operations,
     };
     use super::*;

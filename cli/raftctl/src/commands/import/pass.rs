@@ -12,6 +12,7 @@ use super::{
     input::ImportInputBuffer,
     operation::ImportOperation,
     overlap::{self, ImportLogOverlapChecker},
+    pass_kind::ImportPassKind,
     permission::ImportPermissionChecker,
     progress::ImportProgress,
     reader::ImportInputBatch,
@@ -19,13 +20,6 @@ use super::{
     search::ImportDuplicateSearch,
     submission,
 };
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ImportPassKind {
-    /// It only checks and counts the missing operations.
-    Check,
-    Append,
-}
 
 pub(super) struct ImportPass<'a> {
     kind: ImportPassKind,

@@ -9,70 +9,29 @@ use std::{
 };
 
 use indicatif::ProgressBar;
-use raftlog_archive::schedule_count::PendingScheduleCount;
 use raftlog_client::Error;
-use serde::Serialize;
 
 use super::{
     ImportArgs,
-    candidates::{ImportDedupCandidateKind, ImportDedupCandidatePool},
+    candidates::ImportDedupCandidatePool,
     evidence::UnverifiedImportDuplicates,
-    formats::ImportInputNotes,
     notices::{IGNORED_FIELDS_MAX, ImportNotices},
-    operation::{ImportDedupHeaderState, ImportOperation},
-    pass::ImportPassKind,
+    operation::{ImportDedupCandidateKind, ImportDedupHeaderState, ImportOperation},
+    pass_kind::ImportPassKind,
     reader::ImportInputBatch,
     schedules::ImportScheduleCounts,
+    summary::ImportSummary,
 };
-use crate::{
-    operation::original_time::ORIGINAL_TIME,
-    terminal::{
-        failure::CliError,
-        output::{self, BufferedStdout, OutputFormat},
-        text,
-    },
+use crate::terminal::{
+    failure::CliError,
+    output::{self, BufferedStdout, OutputFormat},
+    text,
 };
 
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
 /// Without a terminal, each report is a line of its own.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 const DAY: Duration = Duration::from_hours(24);
-
-#[derive(Debug, Default, Serialize)]
-pub(super) struct ImportSummary {
-    dry_run: bool,
-    /// The number of operations that this pass has appended, or would append.
-    imported: u64,
-    /// Of those, the operations that had no room for another header.
-    without_original_time: u64,
-    /// Of those, the lines that equal a copy, where one of the two has no time.
-    maybe_repeated: u64,
-    pub(super) in_erased_subjects: u64,
-    older_than_a_day: u64,
-    already_imported: u64,
-    /// Of those, the operations that were exported from this log.
-    originals: u64,
-    /// Of those, the operations of which the log has only a tombstone.
-    erased_since: u64,
-    unproven: UnverifiedImportDuplicates,
-    /// The sum of the next four.
-    skipped: u64,
-    skipped_reserved: u64,
-    skipped_stubs: u64,
-    skipped_deleted: u64,
-    skipped_repeats: u64,
-    schedules: ImportScheduleCounts,
-    /// The skipped schedules that were pending at the end of the input.
-    pending_schedules: PendingScheduleCount,
-    first_index: Option<u64>,
-    last_index: Option<u64>,
-    seconds: f64,
-    /// `None` if it is unknown.
-    #[serde(rename = "retains_all")]
-    pub(super) keeps_history: Option<bool>,
-    #[serde(flatten)]
-    pub(super) notes: ImportInputNotes,
-}
 
 pub(super) struct ImportProgress {
     arguments: ImportArgs,
@@ -266,67 +225,6 @@ impl ImportProgress {
             || summary.text(),
             || summary.imported.to_string(),
         )
-    }
-}
-
-impl ImportSummary {
-    fn schedules_warning(&self) -> Option<String> {
-        let pending = self.pending_schedules;
-        (pending != PendingScheduleCount::default()).then(|| {
-            format!("warning: --skip-schedules has left schedules behind, of which {pending} are pending")
-        })
-    }
-
-    fn text(&self) -> String {
-        let verb = if self.dry_run {
-            "would be imported"
-        } else {
-            "imported"
-        };
-        let mut line = format!("{} {verb}", text::count(self.imported, "operation"));
-        if let (Some(first), Some(last)) = (self.first_index, self.last_index) {
-            line += &format!(" at index {first}..{last}");
-        }
-        if self.without_original_time > 0 {
-            line += &format!(
-                " ({} without room for the header {ORIGINAL_TIME})",
-                self.without_original_time
-            );
-        }
-        line += &format!(", {} already imported", self.already_imported);
-        if self.originals > 0 {
-            line += &format!(" ({} exported from this log)", self.originals);
-        }
-        if self.erased_since > 0 {
-            line += &format!(" ({} erased since)", self.erased_since);
-        }
-        line += &format!(
-            ", {} skipped ({} with a $ subject, {}",
-            self.skipped,
-            self.skipped_reserved,
-            text::count(self.skipped_stubs, "stub")
-        );
-        for (count, what) in [
-            (self.skipped_deleted, "deleted"),
-            (self.skipped_repeats, "repeated"),
-        ] {
-            if count > 0 {
-                line += &format!(", {count} {what}");
-            }
-        }
-        line.push(')');
-        let would = if self.dry_run { "would be " } else { "" };
-        let schedules = self.schedules;
-        for (count, would, what) in [
-            (schedules.set, would, "set"),
-            (schedules.already_set, "", "already set"),
-            (schedules.cancelled, would, "cancelled"),
-        ] {
-            if count > 0 {
-                line += &format!(", {} {would}{what}", text::count(count, "schedule"));
-            }
-        }
-        format!("{line}, {:.3} s", self.seconds)
     }
 }
 

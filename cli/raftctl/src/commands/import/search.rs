@@ -10,8 +10,8 @@ use raftlog_client::{Error, OperationLog, Selection};
 use raftlog_proto::FILTERS_MAX;
 
 use super::{
-    candidates::{CANDIDATES_MAX, ImportDedupCandidate, ImportDedupCandidatePool},
-    operation::ImportOperation,
+    candidates::{CANDIDATES_MAX, ImportDedupCandidatePool},
+    operation::{ImportDedupCandidate, ImportOperation},
 };
 use crate::cluster::retained::read_retained;
 

@@ -3,6 +3,7 @@
 mod catalog;
 mod checks;
 mod damaged;
+mod decompression;
 mod manifest;
 mod scrub_schedule;
 mod tables;
@@ -25,6 +26,7 @@ pub(super) use catalog::head_of;
 use checks::PendingChunkIntegrityCheck;
 pub(super) use damaged::{ChunkFileError, check_head};
 pub use damaged::{DamagedChunk, file_of};
+pub use decompression::{ChunkDecompressionJob, ChunkDecompressionResult};
 pub(super) use manifest::{ChunkFingerprint, ErasureManifest};
 pub use scrub_schedule::ScrubSchedule;
 use tables::{ChunkBlockIndexCache, ChunkReadStep, ChunkSection};
@@ -37,6 +39,7 @@ const OPS_AFTER: u64 = 1 << 62;
 #[derive(Debug)]
 enum ChunkIoTask {
     Read(DiskReadRequest, ChunkRange, ChunkSection),
+    Decompress(DiskReadRequest, ChunkRange),
     Check(PendingChunkIntegrityCheck),
     StoreManifest,
     Remove,
@@ -48,7 +51,7 @@ impl ChunkIoTask {
     /// Whether the task depends on the contents of a chunk in this range.
     fn reads(&self, chunk: ChunkRange) -> bool {
         match self {
-            Self::Read(_, own, _) => chunk.covers(*own),
+            Self::Read(_, own, _) | Self::Decompress(_, own) => chunk.covers(*own),
             Self::Check(check) => check.chunk().is_some_and(|own| chunk.covers(own)),
             Self::StoreManifest | Self::Remove | Self::Invalidated(_) => false,
         }
@@ -80,6 +83,8 @@ pub(super) struct ChunkStore {
     replacement: Option<(ChunkRange, Vec<ChunkIoTask>)>,
     /// Operations that are yet to be passed to the disk.
     pub(super) ops: Vec<(DiskOpId, DiskIoOp)>,
+    /// Jobs that are yet to be passed to the caller.
+    pub(super) decompressions: Vec<ChunkDecompressionJob>,
     last_op: u64,
     /// The last operation of the chunk that was probed last.
     probed: OperationIndex,
@@ -121,6 +126,7 @@ impl ChunkStore {
             in_flight: BTreeMap::new(),
             replacement: None,
             ops: Vec::new(),
+            decompressions: Vec::new(),
             last_op: OPS_AFTER,
             probed: OperationIndex(0),
             rechecked: None,
@@ -311,7 +317,7 @@ impl ChunkStore {
 
     fn restart_task(&mut self, task: &ChunkIoTask) {
         match *task {
-            ChunkIoTask::Read(read, chunk, _) => {
+            ChunkIoTask::Read(read, chunk, _) | ChunkIoTask::Decompress(read, chunk) => {
                 let merged = self.catalog.find(read.first);
                 self.read(read, merged.map_or(chunk, |merged| merged.range));
             }
@@ -347,6 +353,7 @@ impl ChunkStore {
             ChunkIoTask::Read(read, chunk, part) => {
                 return Ok(self.section_read(read, chunk, part, data_of(result)));
             }
+            ChunkIoTask::Decompress(..) => unreachable!("the disk decompresses nothing"),
             ChunkIoTask::Check(check) => self.check_done(check, result),
             ChunkIoTask::StoreManifest => self.manifest.written(result)?,
             ChunkIoTask::Invalidated(task) => self.restart_task(&task),
@@ -392,15 +399,40 @@ impl ChunkStore {
                 self.read_section(read, chunk, part);
                 None
             }
-            Ok(ChunkReadStep::Operations(operations)) => {
-                // A read can fail for a transient reason, such as too many open files, and that must not mark the member as damaged.
-                if let Some(ChunkFileError::Unreadable(_)) = self.problem_of(chunk) {
-                    self.recheck(chunk);
-                }
-                Some((read, Ok(operations)))
+            Ok(ChunkReadStep::Decompress(blocks, stored)) => {
+                let id = self.register(ChunkIoTask::Decompress(read, chunk));
+                self.decompressions.push(ChunkDecompressionJob {
+                    id,
+                    read,
+                    blocks,
+                    stored,
+                });
+                None
             }
             Err(problem) => Some((read, Err(self.found_damaged(chunk, problem)))),
         }
+    }
+
+    pub(super) fn decompressed(&mut self, result: ChunkDecompressionResult) -> Option<CompletedChunkRead> {
+        let (read, chunk) = match self.in_flight.remove(&result.id).expect("the job is in flight") {
+            ChunkIoTask::Decompress(read, chunk) => (read, chunk),
+            ChunkIoTask::Invalidated(task) => {
+                self.restart_task(&task);
+                return None;
+            }
+            other => unreachable!("{other:?} is no job"),
+        };
+        // A read can fail for a transient reason, such as too many open files, and that must not mark the member as damaged.
+        if result.operations.is_ok() && matches!(self.problem_of(chunk), Some(ChunkFileError::Unreadable(_)))
+        {
+            self.recheck(chunk);
+        }
+        Some((
+            read,
+            result
+                .operations
+                .map_err(|problem| self.found_damaged(chunk, problem.into())),
+        ))
     }
 
     fn was_dropped(&self, chunk: ChunkRange) -> bool {
@@ -450,9 +482,14 @@ impl ChunkStore {
         {
             return waiting.push(task);
         }
+        let id = self.register(task);
+        self.ops.push((id, op));
+    }
+
+    fn register(&mut self, task: ChunkIoTask) -> DiskOpId {
         self.last_op += 1;
         self.in_flight.insert(DiskOpId(self.last_op), task);
-        self.ops.push((DiskOpId(self.last_op), op));
+        DiskOpId(self.last_op)
     }
 }
 

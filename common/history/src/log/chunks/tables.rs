@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use raftlog_chunk::{ChunkBlock, ChunkBlockIndexPage, ChunkCorruption, ChunkHeader, HEADER_BYTES_MAX};
 use raftlog_model::ids::{MemberId, OperationIndex};
-use raftlog_replicate_log::{ChunkRange, LogOperation};
+use raftlog_replicate_log::ChunkRange;
 
 use super::damaged::{ChunkFileError, check_head};
 use super::manifest::ErasureManifest;
@@ -27,8 +27,8 @@ pub(super) enum ChunkSection {
 /// The result of a step.
 pub(super) enum ChunkReadStep {
     Next(ChunkSection),
-    /// At least one operation.
-    Operations(Vec<LogOperation>),
+    /// These blocks have to be expanded from their bytes.
+    Decompress(Vec<ChunkBlock>, Bytes),
 }
 
 impl ChunkSection {
@@ -89,9 +89,7 @@ impl ChunkBlockIndexCache {
                 self.pages.insert(blocks[0].before.index + 1, blocks);
                 Ok(ChunkReadStep::Next(next))
             }
-            ChunkSection::Blocks(blocks) => {
-                Ok(ChunkReadStep::Operations(operations_for(read, &blocks, bytes)?))
-            }
+            ChunkSection::Blocks(blocks) => Ok(ChunkReadStep::Decompress(blocks, bytes)),
         }
     }
 }
@@ -108,31 +106,6 @@ fn blocks_for(read: DiskReadRequest, page: &[ChunkBlock]) -> Option<ChunkSection
         }
     }
     (!needed.is_empty()).then_some(ChunkSection::Blocks(needed))
-}
-
-fn operations_for(
-    read: DiskReadRequest,
-    blocks: &[ChunkBlock],
-    mut stored: Bytes,
-) -> Result<Vec<LogOperation>, ChunkCorruption> {
-    let mut operations = Vec::new();
-    let mut weight = 0;
-    for block in blocks {
-        let length = block.extent().len().min(stored.len());
-        let mut records = block.decompress(stored.split_to(length))?;
-        while let Some(operation) = records.next_from(read.first) {
-            let operation = operation?;
-            let index = operation.index;
-            weight += operation.weight();
-            if weight <= read.bytes_max || operations.is_empty() {
-                operations.push(operation);
-            }
-            if weight >= read.bytes_max || index >= read.last {
-                return Ok(operations);
-            }
-        }
-    }
-    Ok(operations)
 }
 
 /// Values by their first operation. The value that was inserted first leaves first.

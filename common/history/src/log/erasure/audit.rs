@@ -9,14 +9,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_model::ids::{MemberId, OperationIndex};
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_storage::{DataFileName, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome};
 
+use super::inspection::InspectedChunk;
 use crate::effect::{LogStorageNotice, ReplicatorLogEffect, ReplicatorLogEffectSink};
 use crate::log::ReplicatorLog;
-use crate::log::chunks::{ChunkFileError, ChunkFingerprint, check_head, data_of, file_of};
+use crate::log::chunks::{ChunkFileError, data_of, file_of};
 use crate::log::compression::{ChunkCompressionJob, ChunkCompressionJobKind};
 
 /// ID of the operations that read and replace a chunk. It is next to [`REWRITE_CHUNK`](crate::log::rewriting::REWRITE_CHUNK).
@@ -63,53 +64,6 @@ enum ErasureAuditStep {
     Storing(ChunkRange, InspectedChunk),
     /// The audit reads the chunk again later.
     LacksSpace,
-}
-
-/// The result of [`inspect`].
-#[derive(Debug)]
-pub(in crate::log) struct InspectedChunk {
-    /// The chunk's `$erase` operations. They were applied to the chunk itself when it was sealed.
-    erasures: Vec<ErasureSelection>,
-    /// The chunk's new bytes, unless the mask was already applied to it.
-    rewritten: Option<Bytes>,
-    /// The file with the mask applied.
-    file: ChunkFingerprint,
-    /// Only a chunk with tombstones or holes can have had an earlier file.
-    may_be_rewritten: bool,
-}
-
-/// Finds the erasures in a chunk, and applies those of the mask.
-pub(in crate::log) fn inspect(
-    chunk: ChunkRange,
-    owner: MemberId,
-    bytes: &Bytes,
-    mask: &ErasureMask,
-) -> Result<InspectedChunk, ChunkFileError> {
-    let (head, blocks) = raftlog_chunk::verify(bytes)?;
-    check_head(&head, owner, chunk)?;
-    let mut erasures = Vec::new();
-    let mut has_tombstones = false;
-    let mut has_erased_data = false;
-    for block in blocks {
-        let mut operations = block
-            .decompress(bytes.slice(block.extent()))?
-            .collect::<Result<Vec<_>, _>>()?;
-        has_erased_data |= mask.apply(&mut operations);
-        has_tombstones |= operations.iter().any(|operation| operation.is_erased);
-        erasures.extend(operations.iter().filter_map(ErasureSelection::of));
-    }
-    let rewritten = if has_erased_data {
-        raftlog_chunk::rewrite(bytes, mask)?
-    } else {
-        None
-    };
-    let file = ChunkFingerprint::of_intact(rewritten.as_ref().unwrap_or(bytes));
-    Ok(InspectedChunk {
-        erasures,
-        rewritten,
-        file,
-        may_be_rewritten: has_tombstones || !head.cutoffs.is_empty(),
-    })
 }
 
 impl ErasureAudit {
@@ -338,7 +292,7 @@ impl ReplicatorLog {
         Ok(())
     }
 
-    /// Takes the result of [`inspect`].
+    /// Takes the result of [`inspect`](super::inspection::inspect).
     pub(in crate::log) fn inspected(
         &mut self,
         chunk: ChunkRange,

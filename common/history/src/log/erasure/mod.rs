@@ -10,6 +10,7 @@
 //! After a crash, the pass restarts, and detects the chunks to which the erasures are already applied.
 
 pub(crate) mod audit;
+pub(super) mod inspection;
 mod pending;
 mod replacing;
 pub(crate) mod search;

@@ -8,7 +8,6 @@
 
 pub(super) mod job;
 mod pass;
-mod progress;
 mod reserve;
 mod retirement;
 
@@ -19,8 +18,8 @@ use raftlog_planted::plant;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord};
 
 use super::ReplicatorLog;
+use super::expiry_progress::ExpiryProgress;
 use pass::ExpiryPassState;
-pub use progress::ExpiryProgress;
 pub(super) use reserve::CHANGE_CHUNK_RESERVE;
 use reserve::ChunkSpaceReserve;
 use retirement::PrefixRetirementTracker;

@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 
 use super::OfflineReplicatorLogError;
 use crate::config::ReplicatorLogConfig;
-use crate::log::chain::TimestampedLogPosition;
+use crate::log::chain::TimedPosition;
 use crate::log::chunks::{ChunkStore, head_of};
 use crate::log::durable_state::ReplicatorDurableState;
 use crate::log::{ReplicatorLog, recovery};
@@ -110,15 +110,13 @@ impl<'a> OfflineReplicatorLog<'a> {
     pub fn position(
         &mut self,
         index: OperationIndex,
-    ) -> Result<Option<TimestampedLogPosition>, OfflineReplicatorLogError> {
+    ) -> Result<Option<TimedPosition>, OfflineReplicatorLogError> {
         if let Some(operation) = self.read_intact(index, index)?.first() {
-            return Ok((operation.index == index).then(|| TimestampedLogPosition::of(operation)));
+            return Ok((operation.index == index).then(|| TimedPosition::of(operation)));
         }
         let recorded = [self.state.base, self.state.before_segments()];
         let mut known = recorded.into_iter().chain(self.start_of_chunk_after(index));
-        Ok(known
-            .find(|known| known.index == index)
-            .map(TimestampedLogPosition::from))
+        Ok(known.find(|known| known.index == index).map(TimedPosition::from))
     }
 
     /// Whether an operation is in a hole that ends later, so that its hashes are gone.

@@ -19,11 +19,11 @@ use raftlog_time::UnixMicros;
 use thiserror::Error;
 
 use super::ReplicatorLog;
-use super::chain::TimestampedLogPosition;
+use super::chain::TimedPosition;
 use super::chunks::{DamagedChunk, ErasureManifest, StoredChunk};
 use super::compression::UnwrittenChunk;
 use super::durable_state::{ReplicatorDurableState, SealedHistoryState};
-use super::expiry::ExpiryProgress;
+use super::expiry_progress::ExpiryProgress;
 use super::record::OperationRecord;
 use super::request::{DiskReadPurpose, DiskReadRequest};
 use crate::effect::ReplicatorLogDiskEvent;
@@ -96,7 +96,11 @@ impl ReplicatorLog {
     ) -> Result<Vec<LogOperation>, OfflineReplicatorLogError> {
         let mut found = Vec::new();
         while let Some((id, op)) = self.chunks.ops.pop().or_else(|| self.wal.next_op()) {
-            for event in self.disk_done(id, disk.execute(&op))? {
+            let mut events = self.disk_done(id, disk.execute(&op))?;
+            while let Some(job) = self.chunks.decompressions.pop() {
+                events.extend(self.decompressed(job.run()));
+            }
+            for event in events {
                 match event {
                     ReplicatorLogDiskEvent::Read(_, operations) => found = operations,
                     ReplicatorLogDiskEvent::FetchFailed(_, damaged) => return Err(damaged.into()),
@@ -154,7 +158,7 @@ impl HistoryDirectoryWriter {
         if operation.attributes.is_some() && self.last().attributes_hash == 0 {
             self.attributes_from = operation.first_index();
         }
-        self.last_time = TimestampedLogPosition::of(&operation).time;
+        self.last_time = TimedPosition::of(&operation).time;
         if ErasureSelection::of(&operation).is_some() {
             self.last_erasure = operation.index;
         }
@@ -194,7 +198,7 @@ impl HistoryDirectoryWriter {
             self.attributes_from = first.first_index();
         }
         if let Some(last) = operations.last() {
-            self.last_time = TimestampedLogPosition::of(last).time;
+            self.last_time = TimedPosition::of(last).time;
         }
         if let Some(erasure) = operations.iter().rfind(|it| ErasureSelection::of(it).is_some()) {
             self.last_erasure = erasure.index;

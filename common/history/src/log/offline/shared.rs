@@ -14,7 +14,7 @@ use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{DataFileName, DiskBackend, DiskIoOp, DiskOpOutcome};
 
 use super::{HistoryDirectoryWriter, OfflineReplicatorLog, OfflineReplicatorLogError};
-use crate::log::chain::TimestampedLogPosition;
+use crate::log::chain::TimedPosition;
 use crate::log::chunks::file_of;
 use crate::log::durable_state::{ReplicatorDurableState, SealedHistoryState};
 
@@ -135,7 +135,7 @@ fn take_whole_chunks(
 ) -> Result<HistoryDirectoryWriter, OfflineReplicatorLogError> {
     let mut chunks: Vec<_> = old.log.chunks().collect();
     chunks.retain(|chunk| chunk.range.last <= through);
-    let mut end = TimestampedLogPosition::from(old.state.base);
+    let mut end = TimedPosition::from(old.state.base);
     while let Some(last) = chunks.last() {
         if let Some(position) = old.position(last.range.last)? {
             end = position;

@@ -21,7 +21,7 @@ use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectProgressQuery;
 use super::views::ConsumerInfoRequestKind;
-use super::{ConsumerLeaderEpochState, PendingConsumerCallKind};
+use super::{ConsumerEpoch, PendingConsumerCallKind};
 use crate::api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId};
 use crate::consumer::Consumer;
 use crate::consumer::handlers::acks::AckHandler;
@@ -124,7 +124,7 @@ fn rejected_start(rejection: StartRejection) -> ConsumerRejection {
     }
 }
 
-impl ConsumerLeaderEpochState {
+impl ConsumerEpoch {
     pub(crate) fn call(
         &mut self,
         now: MonotonicTime,

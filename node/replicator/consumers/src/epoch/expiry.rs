@@ -9,12 +9,12 @@ use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::proposal::ProposedChange;
 use raftlog_time::MonotonicTime;
 
-use super::ConsumerLeaderEpochState;
+use super::ConsumerEpoch;
 use crate::ConsumerContext;
 use crate::consumer::handlers::erasure::ConsumerErasureHandler;
 use crate::consumer::views::unfinished::UnfinishedOperationsView;
 
-impl ConsumerLeaderEpochState {
+impl ConsumerEpoch {
     /// Has the consumers pass over the operations that have expired since the cutoffs were `earlier`. Usually no consumer has any.
     pub(crate) fn apply_cutoffs(
         &mut self,

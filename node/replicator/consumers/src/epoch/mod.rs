@@ -44,7 +44,7 @@ use views::PendingConsumerInfoRequest;
 const FULL_CACHES: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ConsumerLeaderEpochPhase {
+enum EpochPhase {
     Serving,
     /// Calls are rejected, and the last checkpoints are being sent, because leadership is about to move or this process to stop.
     HandingOver,
@@ -79,9 +79,9 @@ struct ConsumerReplyAwaitingCommit {
 }
 
 #[derive(Debug)]
-pub(crate) struct ConsumerLeaderEpochState {
+pub(crate) struct ConsumerEpoch {
     number: u64,
-    phase: ConsumerLeaderEpochPhase,
+    phase: EpochPhase,
     consumers: BTreeMap<Arc<str>, Consumer>,
     /// Consumers that the next checkpoint removes. None of them is in `consumers`.
     deleted: BTreeSet<Arc<str>>,
@@ -112,7 +112,7 @@ pub(crate) struct ConsumerLeaderEpochState {
     deferred_responses: VecDeque<ConsumerReplyAwaitingCommit>,
 }
 
-impl ConsumerLeaderEpochState {
+impl ConsumerEpoch {
     pub(crate) fn begin(
         now: MonotonicTime,
         number: u64,
@@ -131,7 +131,7 @@ impl ConsumerLeaderEpochState {
         }
         Ok(Self {
             number,
-            phase: ConsumerLeaderEpochPhase::Serving,
+            phase: EpochPhase::Serving,
             consumers,
             deleted: BTreeSet::new(),
             last_command: 0,
@@ -218,7 +218,7 @@ impl ConsumerLeaderEpochState {
         if !self.is_serving() {
             return;
         }
-        self.phase = ConsumerLeaderEpochPhase::HandingOver;
+        self.phase = EpochPhase::HandingOver;
         for consumer in self.consumers.values_mut() {
             ConsumerCheckpointHandler::of(consumer).hand_over_leases();
         }
@@ -234,9 +234,9 @@ impl ConsumerLeaderEpochState {
     /// Whether a handover has begun, and its last checkpoint may still be committed.
     pub(crate) fn is_storing_last_state(&self) -> bool {
         match self.phase {
-            ConsumerLeaderEpochPhase::Serving => false,
-            ConsumerLeaderEpochPhase::HandingOver => !self.is_full,
-            ConsumerLeaderEpochPhase::HandedOver => !self.is_full && self.in_flight.is_some(),
+            EpochPhase::Serving => false,
+            EpochPhase::HandingOver => !self.is_full,
+            EpochPhase::HandedOver => !self.is_full && self.in_flight.is_some(),
         }
     }
 
@@ -245,7 +245,7 @@ impl ConsumerLeaderEpochState {
     }
 
     pub(crate) fn is_serving(&self) -> bool {
-        self.phase == ConsumerLeaderEpochPhase::Serving
+        self.phase == EpochPhase::Serving
     }
 
     pub(crate) fn has_waiting_clients(&self) -> bool {
@@ -298,7 +298,7 @@ impl ConsumerLeaderEpochState {
     }
 
     pub(crate) fn poll(&mut self, now: MonotonicTime, commit: OperationIndex, context: &mut ConsumerContext) {
-        if self.phase == ConsumerLeaderEpochPhase::HandingOver {
+        if self.phase == EpochPhase::HandingOver {
             self.store_positions_through(commit);
         }
         if now >= self.next_positions {
@@ -323,7 +323,7 @@ impl ConsumerLeaderEpochState {
         let budgets = self.budgets(context);
         self.count_pool(context);
         for consumer in self.consumers.values_mut() {
-            if self.phase != ConsumerLeaderEpochPhase::Serving {
+            if self.phase != EpochPhase::Serving {
                 PullHandler::of(consumer).reject_all(ConsumerRejection::NotLeading, context);
             }
             ConsumerCheckpointHandler::of(consumer).store_position_through(self.store_through);
@@ -415,10 +415,8 @@ impl ConsumerLeaderEpochState {
         // No command is accepted while the log is full, but one that was accepted before has to reach the node.
         let is_wanted = self.committed_command < self.last_command || (self.wants_checkpoint && has_space);
         match self.phase {
-            ConsumerLeaderEpochPhase::HandingOver if self.in_flight.is_none() => AT_ONCE,
-            ConsumerLeaderEpochPhase::Serving if self.in_flight.is_none() && is_wanted => {
-                self.next_checkpoint
-            }
+            EpochPhase::HandingOver if self.in_flight.is_none() => AT_ONCE,
+            EpochPhase::Serving if self.in_flight.is_none() && is_wanted => self.next_checkpoint,
             _ => MonotonicTime::NEVER,
         }
     }
@@ -460,7 +458,7 @@ impl ConsumerLeaderEpochState {
         self.expiry.to_store.needs_checkpoint &= has_round;
         self.next_checkpoint = if has_round { now } else { now + CHECKPOINT_INTERVAL };
         let is_handover_due = |consumer: &Consumer| consumer.checkpoints().is_handover_due();
-        let is_last = self.phase == ConsumerLeaderEpochPhase::HandingOver
+        let is_last = self.phase == EpochPhase::HandingOver
             && !has_round
             && !self.consumers.values().any(is_handover_due);
         if changes.0.is_empty() && !is_last {
@@ -473,7 +471,7 @@ impl ConsumerLeaderEpochState {
             self.committed_command
         };
         if is_last {
-            self.phase = ConsumerLeaderEpochPhase::HandedOver;
+            self.phase = EpochPhase::HandedOver;
         }
         let changes = Arc::new(changes);
         self.propose(

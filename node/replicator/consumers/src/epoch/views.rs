@@ -11,7 +11,7 @@ use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectProgressQuery;
-use super::{ConsumerLeaderEpochState, PendingConsumerCallKind};
+use super::{ConsumerEpoch, PendingConsumerCallKind};
 use crate::api::{ConsumerApiCall, ConsumerCallId};
 use crate::consumer::Consumer;
 use crate::consumer::views::status::ConsumerStatusView;
@@ -77,7 +77,7 @@ impl PendingConsumerInfoRequest {
     }
 }
 
-impl ConsumerLeaderEpochState {
+impl ConsumerEpoch {
     /// Has a call wait for its view, and asks its consumers for the reads that the view needs.
     pub(super) fn view(
         &mut self,

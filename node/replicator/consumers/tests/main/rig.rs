@@ -306,7 +306,7 @@ impl ConsumerFixture {
                     ConsumerEffect::Propose(proposal) => {
                         match &proposal.change {
                             ProposedChange::Checkpoint(checkpoint) => {
-                                self.checkpoints.push(checkpoint.clone())
+                                self.checkpoints.push(checkpoint.clone());
                             }
                             _ => self.proposed_cutoffs += 1,
                         }

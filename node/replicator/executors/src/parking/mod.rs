@@ -49,8 +49,8 @@ use super::effect::{ExecutorDiagnosticEvent, ExecutorSnapshotState};
 use super::execution::ExecutionCore;
 use crate::effect::{ExecutionEffect, ExecutionEffectSink, ExecutorCommandError, ExecutorRequest};
 use crate::scheduler::{
-    DeliveryProgressReport, DeliverySchedulerInitialState, ExecutorAdminCommand, ExecutorCommandId,
-    ExecutorCommandRejection, ParkedRetryStatus, SchedulerParkingChange,
+    DeliveryProgressReport, ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection,
+    ParkedRetryStatus, SchedulerParkingChange, SchedulerTakeover,
 };
 use commands::PendingAdminCommands;
 use durability::{ParkedOperationsDurability, ParkedOperationsDurabilityWait, ParkedOperationsSavePhase};
@@ -426,7 +426,7 @@ impl ParkedOperationsCore {
             .iter()
             .filter(|(index, state)| *index > executed && !state.is_parked());
         let parked = set.parked_from(OperationIndex(0));
-        let takeover = DeliverySchedulerInitialState {
+        let takeover = SchedulerTakeover {
             parked: parked
                 .map(|(index, state)| self.listed(index, state).entry)
                 .collect(),

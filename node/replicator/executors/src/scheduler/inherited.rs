@@ -6,7 +6,7 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_replicate_log::LogOperation;
 
-use super::parking::DeliverySchedulerInitialState;
+use super::parking::SchedulerTakeover;
 
 #[derive(Debug, Default)]
 pub(super) struct InheritedParkedOperations {
@@ -18,7 +18,7 @@ pub(super) struct InheritedParkedOperations {
 }
 
 impl InheritedParkedOperations {
-    pub(super) fn new(takeover: &DeliverySchedulerInitialState) -> Self {
+    pub(super) fn new(takeover: &SchedulerTakeover) -> Self {
         let mut inherited = Self::default();
         inherited.indexes.extend(&takeover.settled);
         plant!(DroppedDelivered, inherited.indexes.clear());

@@ -63,9 +63,9 @@ pub use messages::{
     DeliverySchedulerStatus, OperationDeliveryFailure,
 };
 pub use parking::{
-    DeliveryProgressReport, DeliverySchedulerInitialState, ExecutorAdminCommand, ExecutorCommandId,
-    ExecutorCommandRejection, PARKED_MAX, ParkedOperationMetadata, ParkedOperationSelection,
-    ParkedRetryStatus, ParkedState, SchedulerParkingChange,
+    DeliveryProgressReport, ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, PARKED_MAX,
+    ParkedOperationMetadata, ParkedOperationSelection, ParkedRetryStatus, ParkedState,
+    SchedulerParkingChange, SchedulerTakeover,
 };
 pub use policy::{ExecutorRetryPolicy, OnFailure};
 use window::ExecutionWindow;
@@ -99,7 +99,7 @@ impl DeliveryScheduler {
     pub fn new(
         config: DeliverySchedulerConfig,
         batch_limit: DeliveryBatchByteLimit,
-        takeover: DeliverySchedulerInitialState,
+        takeover: SchedulerTakeover,
     ) -> Self {
         Self {
             config,

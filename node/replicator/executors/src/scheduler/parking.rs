@@ -44,7 +44,7 @@ pub struct ParkedOperationMetadata {
 
 /// The state that a new scheduler takes over from earlier processes and leaders.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DeliverySchedulerInitialState {
+pub struct SchedulerTakeover {
     /// In ascending order. They may be above the executed index.
     pub parked: Vec<ParkedOperationMetadata>,
     /// Operations above the executed index that were dropped or skipped. The scheduler must not attempt them again.

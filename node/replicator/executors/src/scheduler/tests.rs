@@ -69,9 +69,9 @@ impl DeliverySchedulerFixture {
             bytes: |_| 0,
             bytes_max: 0,
         };
-        let takeover = DeliverySchedulerInitialState {
+        let takeover = SchedulerTakeover {
             may_park: true,
-            ..DeliverySchedulerInitialState::default()
+            ..SchedulerTakeover::default()
         };
         let mut fixture = Self {
             scheduler: DeliveryScheduler::new(config, limit, takeover),

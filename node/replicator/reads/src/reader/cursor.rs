@@ -16,9 +16,7 @@ use super::batch::{
 };
 use super::search::FilteredReadPlan;
 use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource};
-use super::{
-    ExpiredReadGuard, ExpiredReadPolicy, OperationReader, READS_MAX, ReadMemoryBudgetClass, ReportedExpiry,
-};
+use super::{ExpiredReadGuard, ExpiredReadPolicy, OperationReader, READS_MAX, ReadLane, ReportedExpiry};
 use crate::committed::LogReadError;
 use crate::subjects::{
     LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSubscriptionHandle, SubscriptionMatchHint,
@@ -44,7 +42,7 @@ pub struct ReadCursor {
     /// Number of operations that may still be returned.
     remaining: u64,
     /// The lane, unless it is at the end of the log.
-    lane: ReadMemoryBudgetClass,
+    lane: ReadLane,
     has_tokens: bool,
     hashes: LogHashVisibility,
     /// The last operation that was read. No match was returned after it.
@@ -83,7 +81,7 @@ impl ReadCursor {
             next,
             to: None,
             remaining: u64::MAX,
-            lane: ReadMemoryBudgetClass::CatchUp,
+            lane: ReadLane::CatchUp,
             has_tokens: false,
             hashes: LogHashVisibility::Shown,
             last_read: None,
@@ -106,7 +104,7 @@ impl ReadCursor {
 
     /// Takes the memory for batches from this lane.
     #[must_use]
-    pub fn in_lane(mut self, lane: ReadMemoryBudgetClass) -> Self {
+    pub fn in_lane(mut self, lane: ReadLane) -> Self {
         self.lane = lane;
         self
     }

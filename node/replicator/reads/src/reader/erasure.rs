@@ -11,7 +11,7 @@ use raftlog_replicate_log::{ChunkRange, LogOperation};
 use raftlog_time::UnixMicros;
 
 use super::schedule_removal::next_page;
-use super::{OperationReader, ReadCursorSink, ReadMemoryBudgetClass};
+use super::{OperationReader, ReadCursorSink, ReadLane};
 use crate::committed::LogReadError;
 use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter};
 
@@ -189,13 +189,7 @@ impl OperationReader {
         let held = self.log.dropped().borrow().index + 1;
         let last = *self.log.last_erasure().borrow();
         let first = self
-            .start_of_last(
-                held,
-                last,
-                filter.as_ref(),
-                PREDECESSORS_MAX,
-                ReadMemoryBudgetClass::CatchUp,
-            )
+            .start_of_last(held, last, filter.as_ref(), PREDECESSORS_MAX, ReadLane::CatchUp)
             .await?;
         let mut furthest = (0, None);
         let mut has_ignored = false;

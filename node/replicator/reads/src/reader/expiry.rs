@@ -8,7 +8,7 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use super::batch::BATCH_BYTES;
-use super::{ExpiredReadGuard, OperationReader, ReadMemoryBudgetClass, mask_expired};
+use super::{ExpiredReadGuard, OperationReader, ReadLane, mask_expired};
 use crate::committed::LogReadError;
 
 /// The factor by which a backward search widens or narrows its next range.
@@ -41,7 +41,7 @@ impl OperationReader {
         &self,
         guard: &mut ExpiredReadGuard,
         remaining: RangeInclusive<OperationIndex>,
-        lane: ReadMemoryBudgetClass,
+        lane: ReadLane,
     ) -> Result<(), LogReadError> {
         let cutoffs = self.cutoffs();
         let from = *remaining.start();
@@ -61,7 +61,7 @@ impl OperationReader {
     async fn has_expired_in(
         &self,
         range: RangeInclusive<OperationIndex>,
-        lane: ReadMemoryBudgetClass,
+        lane: ReadLane,
     ) -> Result<bool, LogReadError> {
         let (mut next, last) = range.into_inner();
         // Most ranges end at a cutoff.
@@ -85,7 +85,7 @@ impl OperationReader {
         from: OperationIndex,
         to: OperationIndex,
         mut count: u64,
-        lane: ReadMemoryBudgetClass,
+        lane: ReadLane,
     ) -> Result<OperationIndex, LogReadError> {
         let without_holes = self.start_of_last(from, to, None, count, lane).await?;
         if without_holes == from || without_holes > self.cutoffs().highest() {
@@ -111,7 +111,7 @@ impl OperationReader {
         &self,
         range: RangeInclusive<OperationIndex>,
         count_max: u64,
-        lane: ReadMemoryBudgetClass,
+        lane: ReadLane,
     ) -> Result<Option<u64>, LogReadError> {
         let (mut next, last) = range.into_inner();
         let mut kept = 0;

@@ -12,7 +12,7 @@ use raftlog_replicate_log::history_requests::{LateFiringsRequest, LateFiringsRes
 use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, ScheduleRecord, ScheduleSetting, owning_subject};
 
 use super::schedule_removal::{PAGES_MAX, next_page};
-use super::{OperationReader, ReadMemoryBudgetClass};
+use super::{OperationReader, ReadLane};
 use crate::committed::LogReadError;
 use crate::subjects::SubjectFilter;
 
@@ -84,7 +84,7 @@ impl OperationReader {
     ) -> Result<Option<LogOperation>, LogReadError> {
         let filter =
             SubjectFilter::new(&[subject.to_owned()], &[]).expect("the subject is that of an operation");
-        let lane = ReadMemoryBudgetClass::Reserved;
+        let lane = ReadLane::Reserved;
         let previous = self
             .start_of_last(OperationIndex(1), index - 1, filter.as_ref(), 1, lane)
             .await?;

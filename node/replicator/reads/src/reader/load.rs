@@ -21,8 +21,7 @@ use super::cache::{OperationCacheEntry, OperationCacheGeneration};
 use super::preencoded::PreencodedOperation;
 use super::search::{BYTES_PER_MATCH, COALESCE_DISTANCE};
 use super::{
-    ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadMemoryBudgetClass,
-    ReportedExpiry,
+    ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadLane, ReportedExpiry,
 };
 use crate::committed::LogReadError;
 use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSearch};
@@ -100,7 +99,7 @@ struct ReadManyCallContext<'a> {
     cutoffs: Arc<ExpiryCutoffs>,
     /// The cutoffs from after the search.
     later_cutoffs: Arc<ExpiryCutoffs>,
-    lane: ReadMemoryBudgetClass,
+    lane: ReadLane,
     hashes: LogHashVisibility,
     share: Mutex<MemoryBudgetReservation>,
 }
@@ -121,7 +120,7 @@ impl OperationReader {
         &self,
         loads: &[SubjectReadRequest],
         hashes: LogHashVisibility,
-        lane: ReadMemoryBudgetClass,
+        lane: ReadLane,
     ) -> ReadManyResults {
         let first_kept = self.log.dropped().borrow().index + 1;
         let floor = first_kept.max(self.log.first_with_attributes());

@@ -5,7 +5,7 @@
 //! The reader knows nothing of connections, and of the replicator only the
 //! [`CommittedLog`] and the index of subjects.
 //!
-//! All batches are within a budget of bytes. It has a part for each [`ReadMemoryBudgetClass`], so that cursors in one lane never wait for those in
+//! All batches are within a budget of bytes. It has a part for each [`ReadLane`], so that cursors in one lane never wait for those in
 //! another. A caller that holds a batch for long has to drop it [on request](ReadBatch::eviction_requested), and can [read it
 //! again](ReadCursor::read_again).
 //!
@@ -58,7 +58,7 @@ pub use token::{LogHashVisibility, ParsedResumeToken};
 
 /// The budget of each lane.
 const LANE_BYTES: usize = 8 << 20;
-/// The part of the budget of [`ReadMemoryBudgetClass::Live`] in which the latest batches stay for other cursors.
+/// The part of the budget of [`ReadLane::Live`] in which the latest batches stay for other cursors.
 const TAIL_BYTES: usize = LANE_BYTES / 2;
 
 /// The budget for pages of the list of subjects.
@@ -71,7 +71,7 @@ const READS_MAX: usize = 64;
 
 /// The cursors that share a part of the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadMemoryBudgetClass {
+pub enum ReadLane {
     /// The cursors at the end of the log.
     Live,
     /// The cursors of calls in reserved slots.
@@ -102,7 +102,7 @@ raftlog_metrics::declare! {
 pub struct OperationReader {
     log: Box<dyn CommittedLog>,
     index: SubjectIndex,
-    /// By [`ReadMemoryBudgetClass`].
+    /// By [`ReadLane`].
     lanes: [Arc<MemoryBudget>; 3],
     copies: Arc<MemoryBudget>,
     pages: Arc<MemoryBudget>,
@@ -198,17 +198,13 @@ impl OperationReader {
     }
 
     /// Waits until the budget allows the largest batch. Its operations are read only then.
-    async fn share(&self, lane: ReadMemoryBudgetClass) -> MemoryBudgetReservation {
+    async fn share(&self, lane: ReadLane) -> MemoryBudgetReservation {
         let mut share = self.lanes[lane as usize].share();
         share.grow(ENCODED_BYTES_MAX).await;
         share
     }
 
-    async fn batch_builder(
-        &self,
-        lane: ReadMemoryBudgetClass,
-        encoding: ReadBatchEncodingOptions,
-    ) -> ReadBatchBuilder {
+    async fn batch_builder(&self, lane: ReadLane, encoding: ReadBatchEncodingOptions) -> ReadBatchBuilder {
         ReadBatchBuilder::new(self.share(lane).await, encoding, self.metrics.encoded.clone())
     }
 
@@ -243,10 +239,7 @@ impl OperationReader {
         tail.advance_generation(self.log.last_erasure().borrow().0);
         let read = || async {
             let mut builder = self
-                .batch_builder(
-                    ReadMemoryBudgetClass::Live,
-                    ReadBatchEncodingOptions { tokens, hashes },
-                )
+                .batch_builder(ReadLane::Live, ReadBatchEncodingOptions { tokens, hashes })
                 .await;
             builder.set_last_erasure(tail.generation());
             builder.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);

@@ -8,7 +8,7 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
 use super::batch::BATCH_BYTES;
-use super::{OperationReader, ReadMemoryBudgetClass};
+use super::{OperationReader, ReadLane};
 use crate::committed::LogReadError;
 use crate::subjects::{IndexSearchResult, LogSearchDirection, LogSearchRange, SubjectFilter};
 
@@ -141,7 +141,7 @@ impl OperationReader {
         to: OperationIndex,
         filter: Option<&SubjectFilter>,
         mut count: u64,
-        lane: ReadMemoryBudgetClass,
+        lane: ReadLane,
     ) -> Result<OperationIndex, LogReadError> {
         let Some(filter) = filter else {
             return self.first_readable_from(from.max((to + 1).saturating_sub(count)), None);
@@ -185,7 +185,7 @@ impl OperationReader {
         filter: &SubjectFilter,
         mut next: OperationIndex,
         last: OperationIndex,
-        lane: ReadMemoryBudgetClass,
+        lane: ReadLane,
     ) -> Result<Vec<OperationIndex>, LogReadError> {
         let _share = self.share(lane).await;
         let mut indexes = Vec::new();

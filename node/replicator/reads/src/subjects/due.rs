@@ -8,7 +8,7 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::schedule::ScheduleKey;
 use tokio::sync::watch;
 
-use super::expiry::cutoff_of;
+use super::cutoffs::cutoff_of;
 use super::parts::SubjectIndexSegment;
 use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate, cursor_prefix, decode_cursor};
 use super::table::SubjectMemtable;

@@ -1,33 +1,23 @@
 //! The index forgets expired operations. Searches and lists pass over them at once, merges leave them out, and a file that no merge takes
 //! is rewritten alone.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use super::SubjectIndexInner;
+use super::cutoffs::{IndexedPrefixExtent, cutoff_of};
 use super::files::SubjectIndexFile;
 use super::filter::SubjectPattern;
 use super::format::IndexFileReadError;
 use super::range::{LogSearchDirection, SubjectMatchVisitor};
-use super::schedule_keys::IndexedScheduleSetting;
 
 /// A file is rewritten when all of its operations of a prefix have expired. From this size on, it is also rewritten when half of them
 /// have, because merges let a file span the whole age of a rule.
 const LARGE_FILE_BYTES: u64 = 256 << 10;
 /// That needs an operation of the prefix for this many bytes of the file. Otherwise it would free too little.
 const FILE_BYTES_PER_OPERATION: u64 = 128;
-
-/// The index through which the operations of a subject have expired. The second key of a setting counts as its subject.
-pub(super) fn cutoff_of(cutoffs: &ExpiryCutoffs, subject: &[u8]) -> OperationIndex {
-    if cutoffs.is_empty() {
-        return OperationIndex(0);
-    }
-    let subject = IndexedScheduleSetting::decode(subject).map_or(subject, |setting| setting.subject);
-    str::from_utf8(subject).map_or(OperationIndex(0), |subject| cutoffs.of_subject(subject))
-}
 
 /// Keeps the expired matches of a pattern from another visitor.
 pub(super) struct KeptMatchVisitor<'a, V> {
@@ -72,39 +62,6 @@ impl<V: SubjectMatchVisitor> SubjectMatchVisitor for KeptMatchVisitor<'_, V> {
 
     fn offer_all(&mut self, ascending: &[OperationIndex]) {
         self.visitor.offer_all(ascending);
-    }
-}
-
-/// The operations that a file has of each prefix whose cutoff has reached it.
-#[derive(Debug, Default)]
-pub(super) struct PrefixExtentCache(Mutex<BTreeMap<String, IndexedPrefixExtent>>);
-
-#[derive(Debug, Clone, Copy, Default)]
-struct IndexedPrefixExtent {
-    operations: u64,
-    /// The lowest and the highest index.
-    ends: Option<(OperationIndex, OperationIndex)>,
-}
-
-impl SubjectMatchVisitor for IndexedPrefixExtent {
-    fn direction(&self) -> LogSearchDirection {
-        LogSearchDirection::Forward
-    }
-
-    fn wants(&mut self, _: OperationIndex, _: OperationIndex) -> bool {
-        true
-    }
-
-    fn offer(&mut self, index: OperationIndex) {
-        let (lowest, highest) = self.ends.unwrap_or((index, index));
-        self.ends = Some((lowest.min(index), highest.max(index)));
-        self.operations += 1;
-    }
-
-    fn offer_all(&mut self, ascending: &[OperationIndex]) {
-        for index in ascending {
-            self.offer(*index);
-        }
     }
 }
 

@@ -11,7 +11,7 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tokio_util::sync::CancellationToken;
 
-use super::expiry::{PrefixExtentCache, cutoff_of};
+use super::cutoffs::{PrefixExtentCache, cutoff_of};
 use super::format::{
     IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
 };

@@ -14,6 +14,7 @@
 //! The index does nothing until there is a file, an operation with a subject, or a search.
 
 mod count;
+mod cutoffs;
 mod due;
 mod expiry;
 mod files;
@@ -307,7 +308,7 @@ impl SubjectIndexInner {
         let last_of = |(pattern, since): &(SubjectPattern, OperationIndex)| {
             let first = dropped
                 .max(*since)
-                .max(expiry::cutoff_of(&cutoffs, &pattern.text))
+                .max(cutoffs::cutoff_of(&cutoffs, &pattern.text))
                 .checked_add(1);
             let Some(range) =
                 first.and_then(|first| LogSearchRange::new(first, through, LogSearchDirection::Backward))

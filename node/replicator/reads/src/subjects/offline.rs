@@ -9,7 +9,7 @@ use raftlog_history::{OfflineReplicatorLog, OfflineReplicatorLogError};
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::schedule::{ScheduleKey, ScheduleSetting};
 
-use super::expiry::cutoff_of;
+use super::cutoffs::cutoff_of;
 use super::files::{self, SubjectIndexFile};
 use super::format::IndexFileReadError;
 use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate, SETTING_TAG};

@@ -9,7 +9,7 @@ use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::UnixMicros;
 
-use super::expiry::cutoff_of;
+use super::cutoffs::cutoff_of;
 use super::schedule_keys::is_second_key;
 
 /// The latest operation of a subject.

@@ -1,7 +1,7 @@
 //! Checks the node's start message and operations against the log.
 
 use anyhow::anyhow;
-use raftlog_history::{ReplicatorLog, TimestampedLogPosition};
+use raftlog_history::{ReplicatorLog, TimedPosition};
 use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_model::submission::OPERATION_BYTES_MAX;
 use raftlog_replicate_log::{
@@ -23,7 +23,7 @@ pub(in crate::core) enum FeedRejection {
 }
 
 /// The state in which the node's start message leaves the stream.
-pub(super) enum NodeStreamStartOutcome {
+pub(super) enum StartOutcome {
     /// Operations follow.
     Operations,
     /// A snapshot follows. It replaces the log, or only the state of an executor that needs one.
@@ -38,12 +38,12 @@ pub(super) fn reconcile(
     config: &ReplicatorCoreConfig,
     action: ReplicatorStartAction,
     needs_state: bool,
-) -> Result<NodeStreamStartOutcome, FeedRejection> {
+) -> Result<StartOutcome, FeedRejection> {
     let commit = log.commit().index;
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
-        ReplicatorStartAction::WaitUntil(_) => Ok(NodeStreamStartOutcome::Operations),
+        ReplicatorStartAction::WaitUntil(_) => Ok(StartOutcome::Operations),
         ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, .. })
             if log.keeps_history() && position.index > commit && commit > log.base().index =>
         {
@@ -58,18 +58,18 @@ pub(super) fn reconcile(
             let snapshot_index_min = needs_state.then_some(log.base().index);
             check_position(position, commit, snapshot_index_min)
                 .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))
-                .map(NodeStreamStartOutcome::Snapshot)
+                .map(StartOutcome::Snapshot)
                 .map_err(FeedRejection::Protocol)
         }
         ReplicatorStartAction::BeginAfter(position) if position.index > commit => {
-            Ok(NodeStreamStartOutcome::LaterBeginning(position))
+            Ok(StartOutcome::LaterBeginning(position))
         }
         ReplicatorStartAction::BeginAfter(position) => Err(FeedRejection::Protocol(anyhow!(
             "it begins the history after index {}, but this replicator has committed {commit}",
             position.index
         ))),
         ReplicatorStartAction::ResumeFrom(from) if from.checked_sub(1) == Some(commit) => {
-            Ok(NodeStreamStartOutcome::Operations)
+            Ok(StartOutcome::Operations)
         }
         ReplicatorStartAction::ResumeFrom(from) => Err(FeedRejection::Protocol(anyhow!(
             "it resumes from index {from}, but this replicator has committed {commit}"
@@ -80,7 +80,7 @@ pub(super) fn reconcile(
 /// Checks that an operation continues the log after `previous`.
 pub(super) fn check_operation(
     operation: &LogOperation,
-    previous: TimestampedLogPosition,
+    previous: TimedPosition,
     commit: OperationIndex,
     node: NodeNumber,
 ) -> Result<(), FeedRejection> {

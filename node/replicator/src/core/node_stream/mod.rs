@@ -9,7 +9,7 @@ pub(super) mod partial_submission;
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_executors::{ExecutorRequest, ExecutorSnapshotState};
-use raftlog_history::{ReplicatorLog, TimestampedLogPosition};
+use raftlog_history::{ReplicatorLog, TimedPosition};
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_model::lineage::RecoverySourceCluster;
@@ -23,14 +23,14 @@ use super::config::ReplicatorCoreConfig;
 use super::effect::{
     NodeStreamRejection, OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorProgressMessage,
 };
-use feed::{FeedRejection, NodeStreamStartOutcome};
+use feed::{FeedRejection, StartOutcome};
 use incoming::{ExecutorRestoreTarget, IncomingSnapshot};
 use partial_submission::PartialSubmission;
 
 /// The node's open stream, if any, and the facts that outlast a stream.
 #[derive(Debug, Default)]
-pub(super) struct NodeConnectionState {
-    stream: Option<InboundNodeStreamState>,
+pub(super) struct NodeLink {
+    stream: Option<NodeStream>,
     /// The cluster that the last node's cluster was recovered from, if any.
     parent: Option<RecoverySourceCluster>,
     /// Why the last node was rejected; absent while a stream is open.
@@ -47,7 +47,7 @@ pub(super) struct NodeConnectionState {
 }
 
 #[derive(Debug)]
-struct InboundNodeStreamState {
+struct NodeStream {
     id: ReplicatorStreamId,
     cluster: ClusterId,
     member: MemberId,
@@ -68,7 +68,7 @@ struct InboundNodeStreamState {
     reported: Option<ReplicatorProgress>,
 }
 
-impl NodeConnectionState {
+impl NodeLink {
     pub(super) fn assert_invariants(&self, log: &ReplicatorLog) {
         if let Some(stream) = self.stream.as_ref().filter(|stream| stream.is_started) {
             assert!(
@@ -120,7 +120,7 @@ impl NodeConnectionState {
         self.stream.as_ref()?.later_beginning
     }
 
-    /// Takes the later beginning. The stream then waits for [`NodeConnectionState::installed`].
+    /// Takes the later beginning. The stream then waits for [`NodeLink::installed`].
     pub(super) fn take_later_beginning(&mut self) -> Option<OperationPosition> {
         let stream = self.stream.as_mut()?;
         let position = stream.later_beginning.take()?;
@@ -136,7 +136,7 @@ impl NodeConnectionState {
         self.rejected = None;
         self.version_mismatch = None;
         self.parent = hello.parent;
-        self.stream = Some(InboundNodeStreamState {
+        self.stream = Some(NodeStream {
             id,
             cluster: hello.cluster_id,
             member: hello.member_id,
@@ -190,9 +190,9 @@ impl NodeConnectionState {
             stream.partial = PartialSubmission::default();
             stream.incoming = None;
             match outcome {
-                NodeStreamStartOutcome::Operations => stream.is_started = true,
-                NodeStreamStartOutcome::LaterBeginning(position) => stream.later_beginning = Some(position),
-                NodeStreamStartOutcome::Snapshot(incoming) => stream.incoming = Some(incoming),
+                StartOutcome::Operations => stream.is_started = true,
+                StartOutcome::LaterBeginning(position) => stream.later_beginning = Some(position),
+                StartOutcome::Snapshot(incoming) => stream.incoming = Some(incoming),
             }
             self.ready_at.get_or_insert(commit);
         }
@@ -219,13 +219,10 @@ impl NodeConnectionState {
                 ReplicatorProgressMessage::Replicated { from: node },
             ));
         }
-        let mut previous = stream
-            .partial
-            .last()
-            .map_or(log.end(), TimestampedLogPosition::of);
+        let mut previous = stream.partial.last().map_or(log.end(), TimedPosition::of);
         for operation in &operations {
             feed::check_operation(operation, previous, log.commit().index, node)?;
-            previous = TimestampedLogPosition::of(operation);
+            previous = TimedPosition::of(operation);
         }
         stream
             .partial
@@ -331,7 +328,7 @@ impl NodeConnectionState {
             .map_err(|why| NodeStreamRejection::NotRestored { why: why.to_string() })
     }
 
-    /// Takes a complete snapshot. If it is above `commit`, the stream waits for [`NodeConnectionState::installed`].
+    /// Takes a complete snapshot. If it is above `commit`, the stream waits for [`NodeLink::installed`].
     pub(super) fn take_complete(&mut self, commit: OperationIndex) -> Option<IncomingSnapshot> {
         let stream = self.stream.as_mut()?;
         let snapshot = stream.incoming.take_if(|incoming| incoming.is_complete())?;

@@ -13,7 +13,7 @@ use raftlog_executors::{
     ExecutionCore, ExecutionCoreAccess, ExecutorEvent, PARKING_FILES, ParkedOperationsCore,
 };
 use raftlog_history::{
-    DiskReadPurpose, ReplicatorDurableState, ReplicatorLog, ReplicatorLogDiskEvent, ReplicatorNodeBinding,
+    DiskReadPurpose, NodePairing, ReplicatorDurableState, ReplicatorLog, ReplicatorLogDiskEvent,
     STORE_IDENTITY,
 };
 use raftlog_model::feature::FeatureLevel;
@@ -25,7 +25,7 @@ use raftlog_storage::{DiskBackend, StorageOpenError};
 use super::config::ReplicatorCoreConfig;
 use super::effect::{NodeStreamRejection, ReplicatorCoreEffect, ReplicatorNotice, ReplicatorProgressMessage};
 use super::event::ReplicatorCoreEvent;
-use super::node_stream::NodeConnectionState;
+use super::node_stream::NodeLink;
 use super::node_stream::deferred::DeferredNodeMessages;
 use super::requests::{PendingOperationFetches, ReadIndexWaiters};
 
@@ -33,11 +33,11 @@ use super::requests::{PendingOperationFetches, ReadIndexWaiters};
 #[derive(Debug)]
 pub struct ReplicatorCore {
     config: ReplicatorCoreConfig,
-    pairing: ReplicatorNodeBinding,
+    pairing: NodePairing,
     log: ReplicatorLog,
     execution: ExecutionCore,
     parking: ParkedOperationsCore,
-    link: NodeConnectionState,
+    link: NodeLink,
     deferred: DeferredNodeMessages,
     fetches: PendingOperationFetches,
     read_indexes: ReadIndexWaiters,
@@ -97,7 +97,7 @@ impl ReplicatorCore {
             log,
             execution: ExecutionCore::new(config.execution.clone(), state.executed, state.mark),
             parking: ParkedOperationsCore::open(&config.execution, disk, &state)?,
-            link: NodeConnectionState::default(),
+            link: NodeLink::default(),
             deferred: DeferredNodeMessages::default(),
             fetches: PendingOperationFetches::new(&config),
             read_indexes: ReadIndexWaiters::new(&config),
@@ -156,6 +156,11 @@ impl ReplicatorCore {
             ReplicatorCoreEvent::Compressed(compressed) => {
                 if let Err(damage) = self.log.compressed(compressed) {
                     self.end(ReplicatorCoreEffect::Fatal(format!("cannot seal the next chunk, because {damage}: nothing was dropped; check memory and disk, and start again")));
+                }
+            }
+            ReplicatorCoreEvent::Decompressed(result) => {
+                if let Some(event) = self.log.decompressed(result) {
+                    self.log_event(event);
                 }
             }
             ReplicatorCoreEvent::Searched(chunks) => self.log.searched(chunks),

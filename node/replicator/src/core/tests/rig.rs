@@ -196,6 +196,7 @@ impl ReplicatorFixture {
     }
 
     pub(super) fn collect(&mut self) {
+        let mut decompressions = Vec::new();
         for effect in self.core.effects() {
             match effect {
                 ReplicatorCoreEffect::Disk(id, op) => self.disk_queue.push_back((id, op)),
@@ -222,6 +223,7 @@ impl ReplicatorFixture {
                 }
                 ReplicatorCoreEffect::Search(search) => self.search = Some(search),
                 ReplicatorCoreEffect::Compress(work) => self.compressions.push_back(work),
+                ReplicatorCoreEffect::Decompress(job) => decompressions.push(job),
                 ReplicatorCoreEffect::WakeIn(_) => {
                     assert!(!self.wake, "one wake at a time");
                     self.wake = true;
@@ -231,6 +233,9 @@ impl ReplicatorFixture {
             }
         }
         self.check();
+        for job in decompressions {
+            self.handle(ReplicatorCoreEvent::Decompressed(job.run()));
+        }
     }
 
     /// Checks invariants.

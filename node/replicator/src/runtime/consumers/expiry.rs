@@ -6,7 +6,7 @@ use raftlog_consumers::SubjectSelection;
 use raftlog_expiry_planner::{ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ConsumerFilter;
-use raftlog_reads::reader::{ReadCursorSink, ReadMemoryBudgetClass};
+use raftlog_reads::reader::{ReadCursorSink, ReadLane};
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::EXPIRE_SUBJECT;
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
@@ -186,13 +186,7 @@ impl ConsumerHistoryReader {
         let filter = filter_of(&range.selection)?;
         let last = self
             .reader
-            .start_of_last(
-                range.from,
-                range.to,
-                filter.as_ref(),
-                1,
-                ReadMemoryBudgetClass::CatchUp,
-            )
+            .start_of_last(range.from, range.to, filter.as_ref(), 1, ReadLane::CatchUp)
             .await?;
         self.first_in(&SubjectFilteredLogRange {
             from: last,

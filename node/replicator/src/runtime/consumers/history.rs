@@ -22,14 +22,13 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::ERASE_SUBJECT;
 use raftlog_replicate_log::history_requests::{
     FilteredLogCountRequest, FilteredLogCountResponse, FilteredLogReadRequest, FilteredLogReadResponse,
-    HistoryRpc as _, LogIndexForTimeRequest, LogIndexForTimeResponse, SubjectFilteredLogRange,
+    HistoryRpc, LogIndexForTimeRequest, LogIndexForTimeResponse, SubjectFilteredLogRange,
 };
 use raftlog_time::UnixMicros;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::members::PeerLogQueryClient;
-use super::query::ConsumerLogQuery;
 use crate::runtime::handle::ReplicatorCoreHandle;
 
 /// Maximum number of concurrent steps that read operations.
@@ -108,6 +107,27 @@ impl ReadCursorSink for ConsumerFilterCursorSink<'_> {
             self.operations.push(operation);
         }
     }
+}
+
+/// A request that searches a range of committed operations.
+pub(in crate::runtime) trait ConsumerLogQuery: HistoryRpc {
+    fn first(&self) -> OperationIndex;
+
+    fn last(&self) -> OperationIndex;
+
+    /// Ends the range at this index, unless it ends earlier.
+    fn limit_to(&mut self, last: OperationIndex);
+
+    /// Whether its subjects and prefixes are valid.
+    fn is_valid(&self) -> bool;
+
+    /// Whether a response would be true of a longer range too.
+    fn is_conclusive(&self, _response: &Self::Response) -> bool {
+        true
+    }
+
+    /// Runs one step of the query on this log alone. The range has to be committed here.
+    async fn run_locally(&self, history: &ConsumerHistoryReader) -> Result<Self::Response, LogQueryError>;
 }
 
 impl ConsumerHistoryReader {

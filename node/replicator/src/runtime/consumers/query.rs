@@ -2,31 +2,10 @@
 
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::history_requests::{
-    FilteredLogCountRequest, FilteredLogReadRequest, HistoryRpc, LogIndexForTimeRequest,
+    FilteredLogCountRequest, FilteredLogReadRequest, LogIndexForTimeRequest,
 };
 
-use super::history::{ConsumerHistoryReader, LogQueryError, filter_of};
-
-/// A request that searches a range of committed operations.
-pub(in crate::runtime) trait ConsumerLogQuery: HistoryRpc {
-    fn first(&self) -> OperationIndex;
-
-    fn last(&self) -> OperationIndex;
-
-    /// Ends the range at this index, unless it ends earlier.
-    fn limit_to(&mut self, last: OperationIndex);
-
-    /// Whether its subjects and prefixes are valid.
-    fn is_valid(&self) -> bool;
-
-    /// Whether a response would be true of a longer range too.
-    fn is_conclusive(&self, _response: &Self::Response) -> bool {
-        true
-    }
-
-    /// Runs one step of the query on this log alone. The range has to be committed here.
-    async fn run_locally(&self, history: &ConsumerHistoryReader) -> Result<Self::Response, LogQueryError>;
-}
+use super::history::{ConsumerHistoryReader, ConsumerLogQuery, LogQueryError, filter_of};
 
 impl ConsumerLogQuery for FilteredLogReadRequest {
     fn first(&self) -> OperationIndex {

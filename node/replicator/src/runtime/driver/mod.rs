@@ -456,6 +456,10 @@ impl ReplicatorDriver {
                 }
             }
             ReplicatorCoreEffect::Compress(work) => self.background.compress(work),
+            // Most reads need one block, which takes less time than a switch to another thread and back.
+            ReplicatorCoreEffect::Decompress(job) => {
+                self.core.handle(ReplicatorCoreEvent::Decompressed(job.run()));
+            }
             ReplicatorCoreEffect::Search(search) => self.background.search(search),
             ReplicatorCoreEffect::Position(stream, position) => {
                 self.send_to_node(stream, FromReplicator::Position(position));

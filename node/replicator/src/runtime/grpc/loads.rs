@@ -5,7 +5,7 @@ use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::loads::EncodedReadOutcome;
 use raftlog_proto::v1::ReadResponse;
 use raftlog_reads::reader::{
-    LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadOutcome, SubjectReadRequest,
+    LogHashVisibility, OperationReader, ReadLane, SubjectReadOutcome, SubjectReadRequest,
 };
 
 /// The outcome of each load, and the share of the lane that covers them until they are copied into a body.
@@ -13,7 +13,7 @@ pub(super) async fn load(
     reader: &OperationReader,
     loads: &[SubjectReadRequest],
     hashes: LogHashVisibility,
-    lane: ReadMemoryBudgetClass,
+    lane: ReadLane,
 ) -> (Vec<EncodedReadOutcome>, MemoryBudgetReservation) {
     let loaded = reader.load(loads, hashes, lane).await;
     let published = *reader.log().commit().borrow();

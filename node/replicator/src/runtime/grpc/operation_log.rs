@@ -48,7 +48,7 @@ use raftlog_proto::v1::{
 use raftlog_reads::committed::{CommittedLog as _, LogReadError};
 use raftlog_reads::reader::{
     ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ParsedResumeToken, ReadCursor,
-    ReadMemoryBudgetClass, SubjectReadLimit, SubjectReadRequest,
+    ReadLane, SubjectReadLimit, SubjectReadRequest,
 };
 use raftlog_reads::subjects::{SubjectFilter, SubjectFilterFingerprint};
 use raftlog_replicate_log::relayed::{CLIENT, READ_INDEX};
@@ -519,11 +519,11 @@ fn since(micros: u64) -> Option<UnixMicros> {
 }
 
 /// The lane of a call, unless it is at the end of the log.
-fn lane(slot: &StreamSlot) -> ReadMemoryBudgetClass {
+fn lane(slot: &StreamSlot) -> ReadLane {
     if slot.is_reserved() {
-        ReadMemoryBudgetClass::Reserved
+        ReadLane::Reserved
     } else {
-        ReadMemoryBudgetClass::CatchUp
+        ReadLane::CatchUp
     }
 }
 

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_model::attributes::SCHEDULE_PREFIX;
 use raftlog_model::attributes::{ERASE_SUBJECT, before_wildcard};
 use raftlog_model::ids::{LogIndex, OperationIndex, RequestId};
-use raftlog_model::schedule::SCHEDULE_PREFIX;
 use raftlog_model::submission::SubmissionOperations;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;

@@ -17,7 +17,7 @@ const IDLE_DELAYS_MAX: u32 = 3;
 
 /// Decides when commits are reported.
 #[derive(Debug, Default)]
-pub(super) struct CommitNotificationThrottle {
+pub(super) struct CommitThrottle {
     /// No report is due before this time.
     next: MonotonicTime,
     /// Whether a report waits for that time.
@@ -32,7 +32,7 @@ pub(super) struct CommitNotificationThrottle {
     idle_delays: u32,
 }
 
-impl CommitNotificationThrottle {
+impl CommitThrottle {
     /// A client waits for the execution of an operation or for its result, and is likely to do so again. Queries do not call this: they
     /// prevent a delay only while they wait.
     pub(super) fn awaited(&mut self, now: MonotonicTime) {
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     /// The reports within 500 ms for a client that needs a millisecond for each commit.
-    fn reports(mut pace: CommitNotificationThrottle, waits_for_reports: bool) -> u32 {
+    fn reports(mut pace: CommitThrottle, waits_for_reports: bool) -> u32 {
         let mut commit = 0;
         let mut reported = 0;
         let mut reports = 0;
@@ -106,13 +106,13 @@ mod tests {
 
     #[test]
     fn commits_share_reports_unless_a_client_waits_for_them() {
-        assert_eq!(reports(CommitNotificationThrottle::default(), false), 50);
+        assert_eq!(reports(CommitThrottle::default(), false), 50);
         assert_eq!(
-            reports(CommitNotificationThrottle::default(), true),
+            reports(CommitThrottle::default(), true),
             473,
             "three reports are delayed"
         );
-        let mut awaited = CommitNotificationThrottle::default();
+        let mut awaited = CommitThrottle::default();
         awaited.awaited(MonotonicTime(0));
         assert_eq!(reports(awaited, false), 500);
     }

@@ -34,7 +34,7 @@ const LOG_TIME_INTERVAL: Duration = Duration::from_secs(5);
 const DELAY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
-pub(super) struct ConsumerEpochManager {
+pub(super) struct ConsumerEpochs {
     /// The number of the last epoch that has begun.
     number: u64,
     state: ConsumerEpochState,
@@ -57,7 +57,7 @@ enum ConsumerEpochState {
 #[derive(Debug)]
 struct ActiveConsumerEpoch {
     term: Term,
-    phase: ConsumerEpochHandoverPhase,
+    phase: HandoverPhase,
     /// The value of `ConsumersControl::Full` that the replicator was last sent.
     is_full: bool,
     /// When the replicator was last sent the log time.
@@ -74,7 +74,7 @@ struct ActiveConsumerEpoch {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ConsumerEpochHandoverPhase {
+enum HandoverPhase {
     Serving,
     /// The replicator was asked for its last checkpoint.
     HandingOver,
@@ -119,7 +119,7 @@ impl ActiveConsumerEpoch {
     }
 }
 
-impl ConsumerEpochManager {
+impl ConsumerEpochs {
     /// The stream has ended, which ends the epoch for the replicator too.
     pub(super) fn stream_ended(&mut self) {
         self.state = ConsumerEpochState::Ended;
@@ -189,7 +189,7 @@ impl ConsumerEpochManager {
 
     /// Whether the replicator has sent its last checkpoint because it stops.
     pub(super) fn replicator_stops(&self) -> bool {
-        matches!(&self.state, ConsumerEpochState::Active(epoch) if epoch.phase == ConsumerEpochHandoverPhase::ReplicatorStops)
+        matches!(&self.state, ConsumerEpochState::Active(epoch) if epoch.phase == HandoverPhase::ReplicatorStops)
     }
 
     pub(super) fn counts(&self) -> ConsumerCheckpointCounts {
@@ -209,11 +209,11 @@ impl ConsumerEpochManager {
         );
         if let ConsumerEpochState::Active(epoch) = &mut self.state {
             epoch.phase = match (epoch.phase, is_last) {
-                (ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops, _) => {
+                (HandoverPhase::HandedOver | HandoverPhase::ReplicatorStops, _) => {
                     bail!("the replicator sends a checkpoint after its last")
                 }
-                (ConsumerEpochHandoverPhase::Serving, true) => ConsumerEpochHandoverPhase::ReplicatorStops,
-                (ConsumerEpochHandoverPhase::HandingOver, true) => ConsumerEpochHandoverPhase::HandedOver,
+                (HandoverPhase::Serving, true) => HandoverPhase::ReplicatorStops,
+                (HandoverPhase::HandingOver, true) => HandoverPhase::HandedOver,
                 (phase, false) => phase,
             };
         }
@@ -224,10 +224,10 @@ impl ConsumerEpochManager {
     pub(super) fn request_last_checkpoint(&mut self, raft: &RaftReplica, outputs: &mut Vec<NodeOutput>) {
         if let ConsumerEpochState::Active(epoch) = &mut self.state
             && has_consumers(raft)
-            && epoch.phase == ConsumerEpochHandoverPhase::Serving
+            && epoch.phase == HandoverPhase::Serving
             && !epoch.is_full
         {
-            epoch.phase = ConsumerEpochHandoverPhase::HandingOver;
+            epoch.phase = HandoverPhase::HandingOver;
             send(ConsumersControl::Handover, outputs);
         }
     }
@@ -239,9 +239,9 @@ impl ConsumerEpochManager {
             return false;
         };
         match epoch.phase {
-            ConsumerEpochHandoverPhase::Serving => false,
-            ConsumerEpochHandoverPhase::HandingOver => !epoch.is_full,
-            ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops => {
+            HandoverPhase::Serving => false,
+            HandoverPhase::HandingOver => !epoch.is_full,
+            HandoverPhase::HandedOver | HandoverPhase::ReplicatorStops => {
                 !epoch.is_full && proposals.is_unanswered(Proposer::Consumers, self.number)
             }
         }
@@ -257,7 +257,7 @@ impl ConsumerEpochManager {
         let is_over = |epoch: &ActiveConsumerEpoch| {
             matches!(
                 epoch.phase,
-                ConsumerEpochHandoverPhase::HandingOver | ConsumerEpochHandoverPhase::HandedOver
+                HandoverPhase::HandingOver | HandoverPhase::HandedOver
             ) && (!proposals.is_unanswered(Proposer::Consumers, self.number) || epoch.is_full)
         };
         let ends =
@@ -348,7 +348,7 @@ impl ConsumerEpochManager {
             self.number += 1;
             let mut epoch = ActiveConsumerEpoch {
                 term,
-                phase: ConsumerEpochHandoverPhase::Serving,
+                phase: HandoverPhase::Serving,
                 is_full: false,
                 time_sent_at: None,
                 corrections: Arc::default(),

@@ -10,7 +10,7 @@
 use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_planted::plant;
 
-use super::{JoinedNodeCore, feed_context};
+use super::{JoinedNodeCore, feed_view};
 use crate::api::NodeOutput;
 use crate::history_file::ErasureWatermark;
 use crate::store::NodeStorage;
@@ -37,7 +37,7 @@ impl JoinedNodeCore {
         };
         let through = kept.erasure.erased_through;
         if store.erased_through() < through
-            && through <= feed_context(&self.raft).committed()
+            && through <= feed_view(&self.raft).committed()
             && self
                 .raft
                 .log()

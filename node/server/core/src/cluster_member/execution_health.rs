@@ -9,7 +9,7 @@ use raftlog_proto::v1::ExecutorStatus;
 use raftlog_time::MonotonicTime;
 
 use crate::api::ReplicatorProgress;
-use crate::feed::NodeToReplicatorSender;
+use crate::feed::ReplicatorFeed;
 
 /// The replicator and its executor have this long to start. Until they have worked, a failure counts only after that.
 const START_MAX: Duration = Duration::from_mins(1);
@@ -113,7 +113,7 @@ impl ExecutionHealth {
     pub(super) fn observe(
         &mut self,
         now: MonotonicTime,
-        feed: &NodeToReplicatorSender,
+        feed: &ReplicatorFeed,
         raft: &RaftReplica,
     ) -> Option<MonotonicTime> {
         let leading_term = feed.reported_progress().leading_term;

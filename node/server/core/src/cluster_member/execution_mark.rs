@@ -10,8 +10,8 @@ use raftlog_model::parked::ParkedOperationSet;
 use raftlog_replicate_log::proposal::{ProposalOutcome, Proposer};
 use raftlog_time::MonotonicTime;
 
-use super::replicator::ReplicatorConnectionState;
-use super::{JoinedNodeCore, feed_context};
+use super::replicator::ReplicatorLink;
+use super::{JoinedNodeCore, feed_view};
 use crate::api::NodeOutput;
 
 /// The minimum time between two marks. Each is one entry that covers everything executed since the last.
@@ -19,13 +19,13 @@ const MARK_INTERVAL: Duration = Duration::from_millis(100);
 /// On full disks, a mark that only records progress waits this much longer, because it takes space that elections need.
 const FULL_DISK_MARK_DELAY: Duration = Duration::from_secs(10);
 
-impl ReplicatorConnectionState {
+impl ReplicatorLink {
     /// The last operation that this leader's replicator has executed, if a mark may record it now. Its progress depends on one parked set,
     /// so the proposal with that set has to be the latest, which has this number.
     fn markable(&self, raft: &RaftReplica, parking_proposal: u64) -> Option<OperationIndex> {
         let is_consistent = self.feed.reported_progress().parking_proposal == parking_proposal;
         self.feed
-            .executed_as_leader(feed_context(raft))
+            .executed_as_leader(feed_view(raft))
             .filter(|_| is_consistent && !raft.is_marking_execution())
     }
 
@@ -60,7 +60,7 @@ enum NextMark {
 impl JoinedNodeCore {
     pub(super) fn check_parked(&self, set: &ParkedOperationSet) -> anyhow::Result<()> {
         let last = set.last();
-        let committed = feed_context(&self.raft).committed();
+        let committed = feed_view(&self.raft).committed();
         ensure!(
             last <= committed,
             "the replicator has parked operation {last}, but the commit index is {committed}"

@@ -7,7 +7,7 @@ use raftlog_proto::v1::{ExecutorFailureKind, ExecutorStatus};
 use raftlog_time::MonotonicTime;
 
 use crate::api::{ObservedReplicatorStatus, StateMachineDivergenceVerdict, StateMachineHealth};
-use crate::feed::NodeToReplicatorSender;
+use crate::feed::ReplicatorFeed;
 
 /// A state machine that does not listen for this long is not merely restarting.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
@@ -19,9 +19,9 @@ pub(super) struct StateMachineMonitor {
     unreachable_since: Option<MonotonicTime>,
 }
 
-fn state_machine(feed: &NodeToReplicatorSender) -> Option<&ExecutorStatus> {
+fn state_machine(feed: &ReplicatorFeed) -> Option<&ExecutorStatus> {
     feed.executor_status()
-        .filter(|executor| executor.kind == "state-machine")
+        .filter(|executor| executor.is_state_machine())
 }
 
 /// Whether the state machine itself reports that it has dropped values, or has emitted other outputs than the log has.
@@ -30,7 +30,7 @@ fn reports_inconsistency(machine: &ExecutorStatus) -> bool {
 }
 
 impl StateMachineMonitor {
-    pub(super) fn health(&self, feed: &NodeToReplicatorSender) -> StateMachineHealth {
+    pub(super) fn health(&self, feed: &ReplicatorFeed) -> StateMachineHealth {
         let Some(machine) = state_machine(feed) else {
             return StateMachineHealth::NoStateMachine;
         };
@@ -47,7 +47,7 @@ impl StateMachineMonitor {
     }
 
     /// Whether the state machine fails in a way that has nothing to do with leading, so that a successor would not fail alike.
-    pub(super) fn is_unfit_to_lead(&mut self, now: MonotonicTime, feed: &NodeToReplicatorSender) -> bool {
+    pub(super) fn is_unfit_to_lead(&mut self, now: MonotonicTime, feed: &ReplicatorFeed) -> bool {
         let failure = state_machine(feed).and_then(|machine| machine.failure.as_ref());
         let is_unreachable =
             failure.is_some_and(|failure| failure.kind() == ExecutorFailureKind::Unreachable);
@@ -59,13 +59,13 @@ impl StateMachineMonitor {
 
     /// Whether a new snapshot would replace the one from which the previous version could rebuild the right state. That counts only while
     /// another member can provide backups: a version that all members run has to keep working.
-    pub(super) fn blocks_snapshots(&self, feed: &NodeToReplicatorSender) -> bool {
+    pub(super) fn blocks_snapshots(&self, feed: &ReplicatorFeed) -> bool {
         let is_wrong = |machine| reports_inconsistency(machine) || self.verdict.minority_at.is_some();
         state_machine(feed).is_some_and(is_wrong) && !self.verdict.no_other_is_healthy
     }
 
     /// The status that the replicator reports, together with the divergence verdict.
-    pub(super) fn replicator_status(&self, feed: &NodeToReplicatorSender) -> ObservedReplicatorStatus {
+    pub(super) fn replicator_status(&self, feed: &ReplicatorFeed) -> ObservedReplicatorStatus {
         let mut view = feed.replicator_status();
         if let Some(index) = self.verdict.minority_at
             && let Some(machine) = state_machine(feed)

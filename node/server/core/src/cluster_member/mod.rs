@@ -45,7 +45,7 @@ use raftlog_storage::WalEvent;
 use raftlog_time::MonotonicTime;
 
 use super::api::{HistoryState, NodeOutput, StateMachineQuery};
-use super::feed::{ReplicatorSenderContext, ReplicatorSenderHistoryContext};
+use super::feed::{FeedView, HistoryView};
 use super::log_budget::LogSizeBudget;
 use super::log_size::LogSizeEstimator;
 use super::notice::NodeDiagnosticNotice;
@@ -60,7 +60,7 @@ use log_retention::LogRetention;
 use membership::MembershipState;
 use queries::StateMachineQueryTracker;
 pub(super) use removal::{MemberRemovalState, NOT_REMOVED};
-use replicator::ReplicatorConnectionState;
+use replicator::ReplicatorLink;
 use snapshot_reads::PendingSnapshotReads;
 use transfer::SnapshotTransfers;
 use wal_io::{WalIoTracker, WalReadPurpose, WalReadRange};
@@ -75,7 +75,7 @@ pub(super) struct JoinedNodeCore {
     snapshot_reads: PendingSnapshotReads,
     transfers: SnapshotTransfers,
     catching_up: FollowerCatchUpTracker,
-    replicator: ReplicatorConnectionState,
+    replicator: ReplicatorLink,
     handover: Option<PendingLeaderTransfer>,
     queries: StateMachineQueryTracker,
     policy: HistoryPolicy,
@@ -121,7 +121,7 @@ impl JoinedNodeCore {
             expiry,
         } = parts;
         raft.set_keeps_history(policy.keeps_history());
-        let mut replicator = ReplicatorConnectionState::new(cluster);
+        let mut replicator = ReplicatorLink::new(cluster);
         // A member that formed the cluster has its own snapshots, or that of a restore.
         if bootstrap.member(raft.id()).is_none() {
             replicator.feed.expect_leaders_snapshot();
@@ -480,12 +480,14 @@ impl JoinedNodeCore {
 }
 
 /// The part of the log that the feed may see. The context has no snapshots and no history, and allows no delay: `poll_feed` fills them in.
-fn feed_context(raft: &RaftReplica) -> ReplicatorSenderContext<'_> {
+fn feed_view(raft: &RaftReplica) -> FeedView<'_> {
+    let commit = raft.commit();
+    plant!(UncommittedOperationsFed, let commit = raft.log().last().index);
     let persisted = raft.persisted_index();
     plant!(ExecutedBeyondPersisted, let persisted = raft.log().last().index);
-    ReplicatorSenderContext {
+    FeedView {
         log: raft.log(),
-        commit: raft.commit(),
+        commit,
         persisted,
         snapshot: None,
         first_snapshot: None,
@@ -493,6 +495,6 @@ fn feed_context(raft: &RaftReplica) -> ReplicatorSenderContext<'_> {
         may_delay: false,
         executes_in: raft.executes_in(),
         mark: raft.execution_mark(),
-        history: &ReplicatorSenderHistoryContext::NONE,
+        history: &HistoryView::NONE,
     }
 }

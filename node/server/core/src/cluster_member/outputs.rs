@@ -15,14 +15,14 @@ use raftlog_time::MonotonicTime;
 use super::JoinedNodeCore;
 use super::proposals::hold_if_blocked;
 use crate::api::{NodeOutput, StateMachineHealth, ToReplicator};
-use crate::feed::NodeToReplicatorSender;
+use crate::feed::ReplicatorFeed;
 use crate::notice::NodeDiagnosticNotice;
 
 /// The wait after a state machine has not provided an output that it had reported. It may have restarted in between.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct StateMachineOutputFetcher {
+pub(super) struct OutputFetcher {
     /// The term of the last request on this stream, and the number after which it requested outputs.
     requested: Option<(Term, u64)>,
     /// The term, and the last operation in the log when this member began to lead on this stream. Until the state machine has applied
@@ -36,7 +36,7 @@ pub(super) struct StateMachineOutputFetcher {
     miscounted: u64,
 }
 
-impl StateMachineOutputFetcher {
+impl OutputFetcher {
     /// Forgets the last request, because a new stream to the replicator does not know it.
     pub(super) fn stream_opened(&mut self) {
         self.inherited = None;
@@ -57,7 +57,7 @@ impl StateMachineOutputFetcher {
     pub(super) fn poll(
         &mut self,
         now: MonotonicTime,
-        feed: &NodeToReplicatorSender,
+        feed: &ReplicatorFeed,
         health: StateMachineHealth,
         raft: &RaftReplica,
         outputs: &mut Vec<NodeOutput>,

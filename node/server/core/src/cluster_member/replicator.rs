@@ -5,27 +5,25 @@ use std::sync::Arc;
 
 use raftlog_application::RaftReplica;
 use raftlog_model::ids::{ClusterId, OperationIndex, RequestId};
-use raftlog_raft::message::ReportedExecutor;
 use raftlog_replicate_log::proposal::Proposer;
 use raftlog_time::MonotonicTime;
 
-use super::commit_throttle::CommitNotificationThrottle;
-use super::epochs::ConsumerEpochManager;
+use super::commit_throttle::CommitThrottle;
+use super::epochs::ConsumerEpochs;
 use super::execution_health::ExecutionHealth;
+use super::features::reported_executor;
 use super::machine_health::StateMachineMonitor;
-use super::outputs::StateMachineOutputFetcher;
+use super::outputs::OutputFetcher;
 use super::proposals::OpenProposals;
-use super::retroactive_outputs::ReplayEmittedOutputDetector;
+use super::retroactive_outputs::RetroactiveOutputs;
 use super::schedules::ScheduleFiringMonitor;
 use super::wal_io::{WalReadPurpose, WalReadRange};
-use super::{JoinedNodeCore, feed_context};
+use super::{JoinedNodeCore, feed_view};
 use crate::api::{
     FromReplicator, NodeOutput, ReplicatorStreamCloseReason, ReplicatorStreamEvent, StateMachineHealth,
     ToReplicator,
 };
-use crate::feed::{
-    NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderHistoryContext,
-};
+use crate::feed::{FeedStep, FeedView, HistoryView, ReplicatorFeed};
 use crate::snapshot::builder::SnapshotBuilderContext;
 use crate::store::NodeStorage;
 
@@ -35,17 +33,17 @@ const READS_MAX: usize = 1_024;
 const FIRST_READ_ID: RequestId = 1 << 63;
 
 #[derive(Debug)]
-pub(super) struct ReplicatorConnectionState {
-    pub(super) feed: NodeToReplicatorSender,
-    pub(super) throttle: CommitNotificationThrottle,
+pub(super) struct ReplicatorLink {
+    pub(super) feed: ReplicatorFeed,
+    pub(super) throttle: CommitThrottle,
     pub(super) proposals: OpenProposals,
-    pub(super) epochs: ConsumerEpochManager,
+    pub(super) epochs: ConsumerEpochs,
     pub(super) schedules: ScheduleFiringMonitor,
-    pub(super) output_fetcher: StateMachineOutputFetcher,
+    pub(super) output_fetcher: OutputFetcher,
     reads: ReadIndexRequestTracker,
     pub(super) health: ExecutionHealth,
     pub(super) machine: StateMachineMonitor,
-    retroactive_outputs: ReplayEmittedOutputDetector,
+    retroactive_outputs: RetroactiveOutputs,
     /// The last snapshot that this process has taken is of a state machine.
     pub(super) has_saved_state: bool,
     /// When the next execution mark may be appended.
@@ -56,19 +54,19 @@ pub(super) struct ReplicatorConnectionState {
     pub(super) reconnect_deadline: MonotonicTime,
 }
 
-impl ReplicatorConnectionState {
+impl ReplicatorLink {
     pub(super) fn new(cluster: ClusterId) -> Self {
         Self {
-            feed: NodeToReplicatorSender::new(cluster),
-            throttle: CommitNotificationThrottle::default(),
+            feed: ReplicatorFeed::new(cluster),
+            throttle: CommitThrottle::default(),
             proposals: OpenProposals::default(),
-            epochs: ConsumerEpochManager::default(),
+            epochs: ConsumerEpochs::default(),
             schedules: ScheduleFiringMonitor::default(),
-            output_fetcher: StateMachineOutputFetcher::default(),
+            output_fetcher: OutputFetcher::default(),
             reads: ReadIndexRequestTracker::default(),
             health: ExecutionHealth::default(),
             machine: StateMachineMonitor::default(),
-            retroactive_outputs: ReplayEmittedOutputDetector::default(),
+            retroactive_outputs: RetroactiveOutputs::default(),
             has_saved_state: false,
             mark_not_before: MonotonicTime::default(),
             next_tick: MonotonicTime::NEVER,
@@ -211,7 +209,7 @@ impl JoinedNodeCore {
                 );
             }
             FromReplicator::Executor(status) => {
-                self.raft.set_executor(ReportedExecutor::of_kind(&status.kind));
+                self.raft.set_executor(reported_executor(&status));
                 self.replicator.feed.executor(Arc::from(status));
             }
             FromReplicator::Proposal(proposal) => {
@@ -278,8 +276,8 @@ impl JoinedNodeCore {
         outputs: &mut Vec<NodeOutput>,
     ) -> bool {
         let awaited = self.transfers.deferred_install.as_ref();
-        let view = ReplicatorSenderContext {
-            history: &ReplicatorSenderHistoryContext {
+        let view = FeedView {
+            history: &HistoryView {
                 retain_all: self.policy.retain_all,
                 may_begin_later: self.may_begin_later(None),
                 has_joined: self.bootstrap().member(self.raft.id()).is_none(),
@@ -293,7 +291,7 @@ impl JoinedNodeCore {
             may_delay: self.replicator.throttle.may_delay(now)
                 && !self.is_read_waiting()
                 && !self.is_commit_urgent(),
-            ..feed_context(&self.raft)
+            ..feed_view(&self.raft)
         };
         let had_news = self.replicator.feed.has_unsent_commits(view);
         let is_delayed = had_news && view.may_delay;
@@ -308,21 +306,21 @@ impl JoinedNodeCore {
         }
         for step in steps {
             match step {
-                ReplicatorSenderEffect::Copy(request) => outputs.push(NodeOutput::CopyHistory(request)),
-                ReplicatorSenderEffect::Send(message) => {
+                FeedStep::Copy(request) => outputs.push(NodeOutput::CopyHistory(request)),
+                FeedStep::Send(message) => {
                     let is_start = matches!(message, ToReplicator::Start { .. });
                     outputs.push(NodeOutput::Replicator(message));
                     if is_start {
                         self.report_compacted(outputs);
                     }
                 }
-                ReplicatorSenderEffect::End(end) => outputs.push(NodeOutput::EndReplicatorStream(end)),
-                ReplicatorSenderEffect::ReadState { last, offset } => {
+                FeedStep::End(end) => outputs.push(NodeOutput::EndReplicatorStream(end)),
+                FeedStep::ReadState { last, offset } => {
                     if !self.snapshot_reads.restore(last, offset, &mut store.snapshots) {
                         self.replicator.feed.state_read(None);
                     }
                 }
-                ReplicatorSenderEffect::Read {
+                FeedStep::Read {
                     first,
                     last,
                     bytes_max,
@@ -340,7 +338,7 @@ impl JoinedNodeCore {
             && !self
                 .replicator
                 .feed
-                .has_unsent_commits(self::feed_context(&self.raft))
+                .has_unsent_commits(self::feed_view(&self.raft))
         {
             self.replicator.throttle.reported(now);
         }
@@ -358,7 +356,7 @@ impl JoinedNodeCore {
         let has_space = self.log_retention.has_space_for_checkpoints();
         epochs.poll(now, &mut self.raft, has_space, &mut self.expiry, outputs);
         let has_decided = self.poll_proposals(now, Proposer::Consumers, outputs);
-        let ReplicatorConnectionState {
+        let ReplicatorLink {
             epochs, proposals, ..
         } = &mut self.replicator;
         epochs.request_review(now, &mut self.raft, proposals, &mut self.expiry, outputs);

@@ -4,17 +4,17 @@
 use raftlog_application::RaftReplica;
 use raftlog_model::ids::OperationIndex;
 
-use crate::feed::NodeToReplicatorSender;
+use crate::feed::ReplicatorFeed;
 use crate::notice::NodeDiagnosticNotice;
 
 #[derive(Debug, Default)]
-pub(super) struct ReplayEmittedOutputDetector {
+pub(super) struct RetroactiveOutputs {
     /// The operations up to here were executed without outputs, or are older than the state machine's connection.
     history: OperationIndex,
     has_emitted: bool,
 }
 
-impl ReplayEmittedOutputDetector {
+impl RetroactiveOutputs {
     /// A replicator has connected with that commit index.
     pub(super) fn replicator_connected(&mut self, commit: OperationIndex) {
         self.history = self.history.max(commit);
@@ -23,7 +23,7 @@ impl ReplayEmittedOutputDetector {
     /// Takes the replicator's latest progress, and returns the warning if that is due.
     pub(super) fn warning(
         &mut self,
-        feed: &NodeToReplicatorSender,
+        feed: &ReplicatorFeed,
         raft: &RaftReplica,
     ) -> Option<NodeDiagnosticNotice> {
         let progress = feed.reported_progress();

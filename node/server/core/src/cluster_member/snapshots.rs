@@ -11,7 +11,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::snapshot_reads::SnapshotReadRecipient;
 use super::wal_io::{WalReadPurpose, WalReadRange};
-use super::{JoinedNodeCore, feed_context};
+use super::{JoinedNodeCore, feed_view};
 use crate::api::{NodeOutput, SnapshotId, StateMachineHealth};
 use crate::notice::NodeDiagnosticNotice;
 use crate::snapshot::builder::{SnapshotBuilderContext, SnapshotBuilderEffect, last_submission_boundary};
@@ -26,7 +26,7 @@ impl JoinedNodeCore {
         let mut executed = feed.executed_by_now();
         // A replicator that keeps up would have executed the commits whose report is delayed.
         if executed == feed.commit_sent() && self.replicator.throttle.is_delaying() {
-            executed = executed.map(|_| feed_context(&self.raft).committed());
+            executed = executed.map(|_| feed_view(&self.raft).committed());
         }
         let executed = executed.map(|executed| last_submission_boundary(self.raft.log(), executed));
         let health = SnapshotBuilderContext::of(&self.raft, &self.log_retention.size, feed.executed());

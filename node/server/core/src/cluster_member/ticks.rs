@@ -3,9 +3,9 @@
 use raftlog_application::{OwnEntry, RaftReplica};
 use raftlog_time::MonotonicTime;
 
-use super::replicator::ReplicatorConnectionState;
+use super::replicator::ReplicatorLink;
 
-impl ReplicatorConnectionState {
+impl ReplicatorLink {
     /// Appends a tick if one is due. Returns whether it did.
     ///
     /// The last report counts even while the replicator is away: it is a fact about the state after its executed index, and the state

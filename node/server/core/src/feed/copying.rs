@@ -12,7 +12,7 @@ use raftlog_model::member::RaftMember;
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, CopyRefusal};
 use raftlog_time::MonotonicTime;
 
-use super::ReplicatorSenderEffect;
+use super::FeedStep;
 use crate::api::{HistoryCopyRequest, HistoryState, ToReplicator};
 
 /// This many ranges may be requested or wait for their turn. Each response has up to [`COPIED_BYTES_MAX`].
@@ -39,7 +39,7 @@ pub(crate) struct HistoryCopyFailure<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct HistoryBackfillState {
+pub(super) struct HistoryCopy {
     /// The member's history began after this operation when the copy began.
     pub(super) history_after: OperationIndex,
     /// The last operation that the replicator has or was sent.
@@ -50,7 +50,7 @@ pub(super) struct HistoryBackfillState {
     began_after: OperationIndex,
     /// Ranges without gaps, the first of which continues `sent`. They overlap where a response has ended with a hole, which cannot be
     /// divided. The replicator skips what it has.
-    ranges: VecDeque<HistoryBackfillRange>,
+    ranges: VecDeque<CopyRange>,
     /// The last operation of each response that the replicator has not confirmed.
     unconfirmed: VecDeque<OperationIndex>,
     range_operations: u64,
@@ -67,21 +67,21 @@ pub(super) struct HistoryBackfillState {
 }
 
 #[derive(Debug)]
-struct HistoryBackfillRange {
+struct CopyRange {
     first: OperationIndex,
     last: OperationIndex,
-    stage: BackfillRangeFetchState,
+    stage: CopyStage,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum BackfillRangeFetchState {
+enum CopyStage {
     Wanted,
     Requested(u64, MemberId),
     Received(CopiedOperations),
     Failed,
 }
 
-impl HistoryBackfillState {
+impl HistoryCopy {
     pub(super) fn new(
         history_after: OperationIndex,
         after: OperationIndex,
@@ -128,7 +128,7 @@ impl HistoryBackfillState {
     pub(super) fn handle_response(&mut self, id: u64, operations: CopiedOperations) {
         let mut ranges = self.ranges.iter().enumerate();
         let Some((at, source)) = ranges.find_map(|(at, range)| match range.stage {
-            BackfillRangeFetchState::Requested(requested, source) if requested == id => Some((at, source)),
+            CopyStage::Requested(requested, source) if requested == id => Some((at, source)),
             _ => None,
         }) else {
             return;
@@ -136,7 +136,7 @@ impl HistoryBackfillState {
         let range = &mut self.ranges[at];
         let last_max = range.last.max(operations.cutoffs.highest());
         if operations.first != range.first || !(range.first..=last_max).contains(&operations.last) {
-            range.stage = BackfillRangeFetchState::Failed;
+            range.stage = CopyStage::Failed;
             if let Some(refusal) = operations.refusal.filter(|_| range.first == self.sent + 1) {
                 self.refusals.insert(source, refusal);
             }
@@ -147,13 +147,13 @@ impl HistoryBackfillState {
             .count()
             .saturating_mul(RANGE_BYTES)
             .div_ceil(operations.weight().max(1));
-        let rest = HistoryBackfillRange {
+        let rest = CopyRange {
             first: operations.last.saturating_add(1),
             last: range.last,
-            stage: BackfillRangeFetchState::Wanted,
+            stage: CopyStage::Wanted,
         };
         range.last = rest.first - 1;
-        range.stage = BackfillRangeFetchState::Received(operations);
+        range.stage = CopyStage::Received(operations);
         if self.has_met_holes && rest.last.since(rest.first) / RANGES_MAX as u64 > self.range_operations {
             // The ranges were planned for holes, and each would now take many responses, one after the other.
             self.ranges.truncate(at + 1);
@@ -163,24 +163,15 @@ impl HistoryBackfillState {
     }
 
     /// Forwards responses, in order, to a replicator that has received the operations up to `confirmed`.
-    pub(super) fn feed(
-        &mut self,
-        now: MonotonicTime,
-        confirmed: OperationIndex,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) {
+    pub(super) fn feed(&mut self, now: MonotonicTime, confirmed: OperationIndex, steps: &mut Vec<FeedStep>) {
         while self.unconfirmed.pop_front_if(|last| *last <= confirmed).is_some() {}
-        let is_answered = |range: &mut HistoryBackfillRange| {
-            matches!(
-                range.stage,
-                BackfillRangeFetchState::Received(_) | BackfillRangeFetchState::Failed
-            )
-        };
+        let is_answered =
+            |range: &mut CopyRange| matches!(range.stage, CopyStage::Received(_) | CopyStage::Failed);
         while confirmed >= self.began_after
             && self.unconfirmed.len() < UNCONFIRMED_MAX
             && let Some(range) = self.ranges.pop_front_if(is_answered)
         {
-            if let BackfillRangeFetchState::Received(mut operations) = range.stage {
+            if let CopyStage::Received(mut operations) = range.stage {
                 operations.more_follow = range.last < self.target;
                 self.sent = range.last;
                 self.ranges.retain(|later| later.last > range.last);
@@ -188,7 +179,7 @@ impl HistoryBackfillState {
                 self.consecutive_failures = 0;
                 self.failing_since = None;
                 self.refusals.clear();
-                steps.push(ReplicatorSenderEffect::Send(ToReplicator::Copied(operations)));
+                steps.push(FeedStep::Send(ToReplicator::Copied(operations)));
             } else {
                 self.ranges.clear();
                 self.source_cursor += 1;
@@ -205,7 +196,7 @@ impl HistoryBackfillState {
         now: MonotonicTime,
         sources: &[RaftMember],
         last_id: &mut u64,
-        steps: &mut Vec<ReplicatorSenderEffect>,
+        steps: &mut Vec<FeedStep>,
     ) {
         self.is_stalled = self.consecutive_failures >= sources.len();
         self.is_stalled_twice = self.consecutive_failures >= 2 * sources.len();
@@ -225,18 +216,18 @@ impl HistoryBackfillState {
         while self.ranges.len() < ranges_max && planned < self.target {
             let first = planned + 1;
             planned = self.target.min(planned.saturating_add(self.range_operations));
-            self.ranges.push_back(HistoryBackfillRange {
+            self.ranges.push_back(CopyRange {
                 first,
                 last: planned,
-                stage: BackfillRangeFetchState::Wanted,
+                stage: CopyStage::Wanted,
             });
         }
         let in_window = self.ranges.iter_mut().take(ranges_max);
-        for range in in_window.filter(|range| range.stage == BackfillRangeFetchState::Wanted) {
+        for range in in_window.filter(|range| range.stage == CopyStage::Wanted) {
             *last_id += 1;
             let source = &sources[self.source_cursor % sources.len()];
-            range.stage = BackfillRangeFetchState::Requested(*last_id, source.id);
-            steps.push(ReplicatorSenderEffect::Copy(Box::new(HistoryCopyRequest {
+            range.stage = CopyStage::Requested(*last_id, source.id);
+            steps.push(FeedStep::Copy(Box::new(HistoryCopyRequest {
                 id: *last_id,
                 source: source.clone(),
                 first: range.first,

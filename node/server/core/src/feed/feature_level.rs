@@ -3,25 +3,21 @@
 use raftlog_model::feature::FeatureLevel;
 use raftlog_raft::log::RaftLogState as _;
 
-use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect};
+use super::{FeedStep, FeedView, ReplicatorFeed};
 use crate::api::ToReplicator;
 
-impl NodeToReplicatorSender {
+impl ReplicatorFeed {
     /// Sends the level if it is known and new. This has to precede each message with operations.
-    pub(super) fn send_feature_level(
-        &mut self,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) {
+    pub(super) fn send_feature_level(&mut self, view: FeedView<'_>, steps: &mut Vec<FeedStep>) {
         if let Some(level) = self.level_of_committed_operations(view)
             && self.level_sent.replace(level) != Some(level)
         {
-            steps.push(ReplicatorSenderEffect::Send(ToReplicator::FeatureLevel(level)));
+            steps.push(FeedStep::Send(ToReplicator::FeatureLevel(level)));
         }
     }
 
     /// The level that covers all operations that the node or its replicator knows to be committed, if the node can tell.
-    fn level_of_committed_operations(&self, view: ReplicatorSenderContext<'_>) -> Option<FeatureLevel> {
+    fn level_of_committed_operations(&self, view: FeedView<'_>) -> Option<FeatureLevel> {
         let at_end = view.log.replicated_state().feature_level;
         // Only a replicator that is fed has no committed operation beyond this log. No cluster serves below the lowest served level.
         if !self.is_fed() || at_end < FeatureLevel::SERVED_MIN {

@@ -4,18 +4,17 @@ use std::collections::VecDeque;
 
 use raftlog_application::entry::LogEntry;
 use raftlog_model::ids::{LogIndex, OperationIndex};
-use raftlog_planted::plant;
 use raftlog_replicate_log::PackedOperations;
 
-use super::read_back::ReplicatorSenderWalBuffer;
-use super::{BATCH_BYTES_MAX, ReplicatorSenderContext, ReplicatorSenderEffect};
+use super::read_back::ReadBack;
+use super::{BATCH_BYTES_MAX, FeedStep, FeedView};
 use crate::api::ToReplicator;
 
 /// Operations that were sent and that the replicator has not reported as received, in bytes of [`LogEntry::weight`].
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug)]
-pub(super) struct ReplicatorSendWindow {
+pub(super) struct FeedWindow {
     /// The next operation to send.
     next: OperationIndex,
     /// The entry from which to search for `next`; no earlier entry has it. The search is needed only before the base of the log, where the
@@ -29,7 +28,7 @@ pub(super) struct ReplicatorSendWindow {
 /// The next operation was compacted.
 pub(super) struct OperationCompactedError;
 
-impl ReplicatorSendWindow {
+impl FeedWindow {
     /// Continues after the replicator's last operation. No entry before `from` has a later operation.
     pub(super) fn after(last: OperationIndex, from: LogIndex) -> Self {
         Self {
@@ -55,9 +54,9 @@ impl ReplicatorSendWindow {
     /// Feeds one message. Returns whether there may be another.
     pub(super) fn feed_next(
         &mut self,
-        view: ReplicatorSenderContext<'_>,
-        read_back: &mut ReplicatorSenderWalBuffer,
-        steps: &mut Vec<ReplicatorSenderEffect>,
+        view: FeedView<'_>,
+        read_back: &mut ReadBack,
+        steps: &mut Vec<FeedStep>,
     ) -> Result<bool, OperationCompactedError> {
         if self.next > view.committed() || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX {
             return Ok(false);
@@ -69,24 +68,27 @@ impl ReplicatorSendWindow {
         };
         self.from = first;
         let last = view.commit.min(view.persisted);
-        plant!(UncommittedOperationsFed, let last = view.persisted);
         let (operations, bytes) = if let Some(entries) = read_back.take_from(first) {
             self.from += entries.len() as u64;
             self.pack(entries.iter())
         } else if let Some(entries) = view.log.cached(first, last, BATCH_BYTES_MAX) {
             self.pack(entries)
         } else {
-            steps.extend(read_back.request(first, view.log.committed().min(view.persisted)));
+            steps.extend(read_back.request(first, last));
             return Ok(false);
         };
         // Entries before the base may have no new operation.
         if let Some([_, (_, last)]) = operations.ends() {
+            debug_assert!(
+                last <= view.committed(),
+                "operation {last} is fed before its commit"
+            );
             self.next = last + 1;
             self.in_flight.push_back((last, bytes));
             self.in_flight_bytes += bytes;
             let restored_through = view.log.replicated_state().executed_by_parent();
             let message = ToReplicator::Feed(operations.restored_through(restored_through));
-            steps.push(ReplicatorSenderEffect::Send(message));
+            steps.push(FeedStep::Send(message));
         }
         Ok(true)
     }

@@ -9,8 +9,8 @@ use raftlog_raft::log::RaftLogState as _;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_time::MonotonicTime;
 
-use super::copying::{HistoryBackfillState, HistoryCopyFailure};
-use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderPhase};
+use super::copying::{HistoryCopy, HistoryCopyFailure};
+use super::{FeedPhase, FeedStep, FeedView, ReplicatorFeed};
 use crate::api::{
     HistoryOffer, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorStartAction, ToReplicator,
 };
@@ -18,7 +18,7 @@ use crate::api::{
 /// The facts about the member's history that the feed needs.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(crate) struct ReplicatorSenderHistoryContext<'a> {
+pub(crate) struct HistoryView<'a> {
     /// The node has `--retain-all`.
     pub(crate) retain_all: bool,
     /// The replicator may have to drop the operations before the start of the history.
@@ -35,7 +35,7 @@ pub(crate) struct ReplicatorSenderHistoryContext<'a> {
     pub(crate) offer: Option<&'a HistoryOffer>,
 }
 
-impl ReplicatorSenderHistoryContext<'static> {
+impl HistoryView<'static> {
     /// The facts about a member that drops old operations.
     pub(crate) const NONE: Self = Self {
         retain_all: false,
@@ -48,7 +48,7 @@ impl ReplicatorSenderHistoryContext<'static> {
     };
 }
 
-impl ReplicatorSenderContext<'_> {
+impl FeedView<'_> {
     /// The cluster that this cluster was recovered from.
     pub(super) fn parent(&self) -> Option<RecoverySourceCluster> {
         self.history
@@ -69,7 +69,7 @@ impl ReplicatorSenderContext<'_> {
     }
 }
 
-impl NodeToReplicatorSender {
+impl ReplicatorFeed {
     /// The history that the replicator on this stream has promised to keep, if it has all operations after `after`.
     pub(crate) fn kept_after(&self, after: OperationIndex) -> Option<RetainedHistory> {
         self.progress
@@ -96,7 +96,7 @@ impl NodeToReplicatorSender {
     /// The state of a copy for which every member has been asked in vain.
     pub(crate) fn copy_failure(&self, now: MonotonicTime) -> Option<HistoryCopyFailure<'_>> {
         match &self.state {
-            ReplicatorSenderPhase::Copying(copying) => copying.failure(now),
+            FeedPhase::Copying(copying) => copying.failure(now),
             _ => None,
         }
     }
@@ -104,39 +104,35 @@ impl NodeToReplicatorSender {
     /// The progress of a copy.
     pub(crate) fn copying(&self) -> Option<HistoryState> {
         match &self.state {
-            ReplicatorSenderPhase::Copying(copying) => Some(copying.state()),
+            FeedPhase::Copying(copying) => Some(copying.state()),
             _ => None,
         }
     }
 
     pub(crate) fn deadline(&self) -> MonotonicTime {
         match &self.state {
-            ReplicatorSenderPhase::Copying(copying) => copying.paused_until.unwrap_or(MonotonicTime::NEVER),
+            FeedPhase::Copying(copying) => copying.paused_until.unwrap_or(MonotonicTime::NEVER),
             _ => MonotonicTime::NEVER,
         }
     }
 
     pub(crate) fn copied(&mut self, id: u64, operations: CopiedOperations) {
-        if let ReplicatorSenderPhase::Copying(copying) = &mut self.state {
+        if let FeedPhase::Copying(copying) = &mut self.state {
             copying.handle_response(id, operations);
         }
     }
 
     /// Tells the replicator, once on each stream, that the cluster has the feature level for chunks.
-    pub(super) fn permit_sealing(
-        &mut self,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) {
+    pub(super) fn permit_sealing(&mut self, view: FeedView<'_>, steps: &mut Vec<FeedStep>) {
         if self.has_permitted_sealing || !self.has_position() {
             return;
         }
-        if let ReplicatorSenderPhase::Comparing { position, .. } = &self.state
+        if let FeedPhase::Comparing { position, .. } = &self.state
             && !self.is_own_cluster(position, view.parent())
         {
             return;
         }
-        let ReplicatorSenderHistoryContext {
+        let HistoryView {
             retain_all,
             moved_after,
             awaited,
@@ -148,9 +144,7 @@ impl NodeToReplicatorSender {
         let level = view.log.state().committed_feature_level();
         if !still_relies && (level >= FeatureLevel::CHUNKS || moved_after.is_some() || awaited.is_some()) {
             self.has_permitted_sealing = true;
-            steps.push(ReplicatorSenderEffect::Send(ToReplicator::SealHistory {
-                retain_all,
-            }));
+            steps.push(FeedStep::Send(ToReplicator::SealHistory { retain_all }));
         }
     }
 
@@ -159,8 +153,8 @@ impl NodeToReplicatorSender {
     pub(super) fn begin_copy(
         &mut self,
         position: &ReplicatorPosition,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
+        view: FeedView<'_>,
+        steps: &mut Vec<FeedStep>,
     ) -> bool {
         let commit = position.commit.index;
         let lacks_discarded = commit < view.start.operation_index;
@@ -195,13 +189,13 @@ impl NodeToReplicatorSender {
         plant!(LaggingExecutorSkips, let new_member_after = target);
         plant!(NewExecutorRepeatsHistory, let new_member_after = OperationIndex(0));
         self.gap = None;
-        self.state = ReplicatorSenderPhase::Copying(HistoryBackfillState::new(
+        self.state = FeedPhase::Copying(HistoryCopy::new(
             after.index,
             reached,
             target,
             self.copy_source_cursor,
         ));
-        steps.push(ReplicatorSenderEffect::Send(ToReplicator::Start {
+        steps.push(FeedStep::Send(ToReplicator::Start {
             action,
             commit: target.max(view.committed()),
             attributes_from: view.log.state().committed_attributes_from(),
@@ -212,11 +206,7 @@ impl NodeToReplicatorSender {
     }
 
     /// Starts the stream over if the replicator has got all that this node's log has, and has to copy the rest.
-    pub(super) fn switch_to_copy(
-        &mut self,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) {
+    pub(super) fn switch_to_copy(&mut self, view: FeedView<'_>, steps: &mut Vec<FeedStep>) {
         if self.is_fed()
             && self.keeps_history
             && view.history.awaited.is_some()
@@ -233,11 +223,11 @@ impl NodeToReplicatorSender {
     pub(crate) fn poll_copy(
         &mut self,
         now: MonotonicTime,
-        view: ReplicatorSenderContext<'_>,
+        view: FeedView<'_>,
         sources: &[RaftMember],
-        steps: &mut Vec<ReplicatorSenderEffect>,
+        steps: &mut Vec<FeedStep>,
     ) {
-        let ReplicatorSenderPhase::Copying(copying) = &mut self.state else {
+        let FeedPhase::Copying(copying) = &mut self.state else {
             return;
         };
         // The commit index waits for the end of a submission, which may take many responses.

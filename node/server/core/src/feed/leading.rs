@@ -5,11 +5,11 @@
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 
-use super::parking::ParkedOperationSetSync;
-use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderPhase};
+use super::parking::ParkingFeed;
+use super::{FeedPhase, FeedStep, FeedView, ReplicatorFeed};
 use crate::api::{LeadershipUpdate, ToReplicator};
 
-impl NodeToReplicatorSender {
+impl ReplicatorFeed {
     /// Whether the replicator executes only while its node leads.
     pub(crate) fn executes_only_on_leader(&self) -> bool {
         self.leading.is_some()
@@ -40,7 +40,7 @@ impl NodeToReplicatorSender {
     }
 
     /// The last operation that this leader's replicator has executed in this leader's term, as far as the log may record it.
-    pub(crate) fn executed_as_leader(&self, view: ReplicatorSenderContext<'_>) -> Option<OperationIndex> {
+    pub(crate) fn executed_as_leader(&self, view: FeedView<'_>) -> Option<OperationIndex> {
         let term = view.executes_in?;
         let leading = self.leading.filter(|_| self.is_fed())?;
         if leading.leads != Some(term) || self.progress.leading_term != Some(term) {
@@ -58,11 +58,7 @@ impl NodeToReplicatorSender {
 
     /// Tells a replicator that follows no marks which operations it must not execute again, before it gets them. These were
     /// executed before this cluster began.
-    pub(super) fn send_executed_by_parent(
-        &mut self,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) {
+    pub(super) fn send_executed_by_parent(&mut self, view: FeedView<'_>, steps: &mut Vec<FeedStep>) {
         if self.executes_only_on_leader() || !self.has_position() {
             return;
         }
@@ -70,31 +66,24 @@ impl NodeToReplicatorSender {
         let execute_after = view.history.offer.map_or(own, |offer| offer.executed_by_parent);
         if execute_after > self.progress.executed_index.max(self.executed_by_parent) {
             self.executed_by_parent = execute_after;
-            steps.push(ReplicatorSenderEffect::Send(ToReplicator::Leading(
-                LeadershipUpdate {
-                    leads: None,
-                    execute_after,
-                },
-            )));
+            steps.push(FeedStep::Send(ToReplicator::Leading(LeadershipUpdate {
+                leads: None,
+                execute_after,
+            })));
         }
     }
 
     /// Reports a change of leadership at once, but a new mark only after the replicator has executed up to the previous mark. So messages
     /// do not pile up for a replicator that does not read them.
-    pub(super) fn send_leading(
-        &mut self,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) {
-        let ReplicatorSenderPhase::Feeding(feeding) = &self.state else {
+    pub(super) fn send_leading(&mut self, view: FeedView<'_>, steps: &mut Vec<FeedStep>) {
+        let FeedPhase::Feeding(feeding) = &self.state else {
             return;
         };
         let Some(last) = self.leading else { return };
         let known = feeding.sent();
         // A replicator must know all marked operations before it begins to execute.
         let leads = view.executes_in.filter(|&term| {
-            view.mark <= known
-                && (last.leads == Some(term) || ParkedOperationSetSync::can_begin_epoch(view.log, known))
+            view.mark <= known && (last.leads == Some(term) || ParkingFeed::can_begin_epoch(view.log, known))
         });
         if leads.is_some() && leads != last.leads {
             self.parking.begin_epoch();
@@ -109,10 +98,10 @@ impl NodeToReplicatorSender {
         if now.leads != last.leads || (has_news && has_reached_last) {
             if has_parking {
                 let parking = self.parking.next_message(view.log, known);
-                steps.push(ReplicatorSenderEffect::Send(ToReplicator::Parking(parking)));
+                steps.push(FeedStep::Send(ToReplicator::Parking(parking)));
             }
             self.leading = Some(now);
-            steps.push(ReplicatorSenderEffect::Send(ToReplicator::Leading(now)));
+            steps.push(FeedStep::Send(ToReplicator::Leading(now)));
         }
     }
 }

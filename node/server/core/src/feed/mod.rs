@@ -1,5 +1,7 @@
-//! The feed from a node to its own replicator. First it decides where the replicator continues. Then it sends the operations that are
-//! committed and on this node's disk, so that no operation is executed that this node could still lose.
+//! The feed from a node to its own replicator. First it decides where the replicator continues. Then it sends operations.
+//!
+//! Invariant: an operation of this node's log is sent only once it is committed and on this node's disk. So the replicator never takes an
+//! operation back, and executes none that this node could still lose.
 //!
 //! A replicator that lacks operations which are only in a snapshot gets the state of the newest snapshot, chunk by chunk. The next chunk is
 //! read from disk once the stream has taken the previous chunk. If newer snapshots replace that snapshot meanwhile, the stream starts over.
@@ -41,22 +43,22 @@ use super::api::{
     ReplicatorStreamCloseReason, ToReplicator,
 };
 use super::snapshot::SnapshotContentsInfo;
-use copying::HistoryBackfillState;
+use copying::HistoryCopy;
 pub(crate) use copying::HistoryCopyFailure;
-use feeding::ReplicatorSendWindow;
-pub(crate) use history::ReplicatorSenderHistoryContext;
-use parking::ParkedOperationSetSync;
-use read_back::ReplicatorSenderWalBuffer;
-use restoring::SnapshotRestoreSender;
+use feeding::FeedWindow;
+pub(crate) use history::HistoryView;
+use parking::ParkingFeed;
+use read_back::ReadBack;
+use restoring::SnapshotRestore;
 
 /// Maximum size of the operations in one message, in bytes of [`LogEntry::weight`]. A single larger operation is sent alone.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(super) struct NodeToReplicatorSender {
+pub(super) struct ReplicatorFeed {
     cluster: ClusterId,
-    state: ReplicatorSenderPhase,
+    state: FeedPhase,
     /// The replicator's last report. It outlasts the stream, so it may be outdated while the replicator is not fed.
     progress: ReplicatorProgress,
     executor: Option<Arc<ExecutorStatus>>,
@@ -97,14 +99,14 @@ pub(super) struct NodeToReplicatorSender {
     gap: Option<String>,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
     leading: Option<LeadershipUpdate>,
-    parking: ParkedOperationSetSync,
+    parking: ParkingFeed,
     /// The replicator on this stream knows that the parent cluster has executed the operations up to this index.
     executed_by_parent: OperationIndex,
-    read_back: ReplicatorSenderWalBuffer,
+    read_back: ReadBack,
 }
 
 #[derive(Debug)]
-enum ReplicatorSenderPhase {
+enum FeedPhase {
     /// No stream is open, or the node has ended it.
     Closed,
     /// A stream is open, and the replicator has not sent its position.
@@ -114,33 +116,33 @@ enum ReplicatorSenderPhase {
         position: ReplicatorPosition,
         was_told_to_wait: bool,
     },
-    Restoring(SnapshotRestoreSender),
-    Copying(HistoryBackfillState),
-    Feeding(ReplicatorSendWindow),
+    Restoring(SnapshotRestore),
+    Copying(HistoryCopy),
+    Feeding(FeedWindow),
 }
 
 /// The next action for the feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ReplicatorSenderEffect {
+pub(super) enum FeedStep {
     /// Send this to the replicator.
     Send(ToReplicator),
-    /// Ask another member for operations, then call [`NodeToReplicatorSender::copied`].
+    /// Ask another member for operations, then call [`ReplicatorFeed::copied`].
     Copy(Box<HistoryCopyRequest>),
     /// End the stream.
     End(ReplicatorStreamCloseReason),
-    /// Read these entries, as many as fit into `bytes_max`, then call [`NodeToReplicatorSender::entries_read`].
+    /// Read these entries, as many as fit into `bytes_max`, then call [`ReplicatorFeed::entries_read`].
     Read {
         first: LogIndex,
         last: LogIndex,
         bytes_max: usize,
     },
-    /// Read the snapshot that ends with the entry `last`, from `offset` on, then call [`NodeToReplicatorSender::state_read`].
+    /// Read the snapshot that ends with the entry `last`, from `offset` on, then call [`ReplicatorFeed::state_read`].
     ReadState { last: LogIndex, offset: u64 },
 }
 
 /// The part of the node that the feed may show to the replicator.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ReplicatorSenderContext<'a> {
+pub(super) struct FeedView<'a> {
     pub(super) log: &'a ReplicaLog,
     pub(super) commit: LogIndex,
     pub(super) persisted: LogIndex,
@@ -156,10 +158,10 @@ pub(super) struct ReplicatorSenderContext<'a> {
     pub(super) executes_in: Option<Term>,
     /// The committed execution mark.
     pub(super) mark: OperationIndex,
-    pub(super) history: &'a ReplicatorSenderHistoryContext<'a>,
+    pub(super) history: &'a HistoryView<'a>,
 }
 
-impl ReplicatorSenderContext<'_> {
+impl FeedView<'_> {
     /// The last operation on this node's disk.
     fn last_persisted(&self) -> OperationIndex {
         self.log.operation_index_at(self.persisted)
@@ -171,11 +173,11 @@ impl ReplicatorSenderContext<'_> {
     }
 }
 
-impl NodeToReplicatorSender {
+impl ReplicatorFeed {
     pub(super) fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
-            state: ReplicatorSenderPhase::Closed,
+            state: FeedPhase::Closed,
             progress: ReplicatorProgress::default(),
             executor: None,
             client_port: 0,
@@ -197,9 +199,9 @@ impl NodeToReplicatorSender {
             state_snapshot_sent: OperationIndex(0),
             gap: None,
             leading: None,
-            parking: ParkedOperationSetSync::default(),
+            parking: ParkingFeed::default(),
             executed_by_parent: OperationIndex(0),
-            read_back: ReplicatorSenderWalBuffer::default(),
+            read_back: ReadBack::default(),
         }
     }
 
@@ -208,7 +210,7 @@ impl NodeToReplicatorSender {
         self.has_newest_snapshot = false;
     }
 
-    /// Whether a new state machine waits for [`NodeToReplicatorSender::newest_snapshot_known`].
+    /// Whether a new state machine waits for [`ReplicatorFeed::newest_snapshot_known`].
     pub(super) fn awaits_leaders_snapshot(&self) -> bool {
         self.awaits_leaders_snapshot
     }
@@ -239,17 +241,17 @@ impl NodeToReplicatorSender {
         self.version_mismatch = None;
         self.level_sent = None;
         self.state_snapshot_sent = OperationIndex(0);
-        self.state = ReplicatorSenderPhase::Opened;
+        self.state = FeedPhase::Opened;
     }
 
     pub(super) fn closed(&mut self) {
-        self.is_unusable |= matches!(self.state, ReplicatorSenderPhase::Opened);
-        if let ReplicatorSenderPhase::Copying(copying) = &self.state {
+        self.is_unusable |= matches!(self.state, FeedPhase::Opened);
+        if let FeedPhase::Copying(copying) = &self.state {
             // The replicator may have rejected the operations of that member, and would reject them again.
             self.copy_source_cursor = copying.source_cursor + 1;
         }
         self.version_mismatch = None;
-        self.state = ReplicatorSenderPhase::Closed;
+        self.state = FeedPhase::Closed;
     }
 
     /// No stream has opened, because the replicator has another version.
@@ -265,10 +267,7 @@ impl NodeToReplicatorSender {
     /// Takes the replicator's position. It sends another position after a restore if its log continues after the
     /// snapshot.
     pub(super) fn position(&mut self, position: ReplicatorPosition, keeps_history: bool) {
-        if matches!(
-            self.state,
-            ReplicatorSenderPhase::Opened | ReplicatorSenderPhase::Restoring(_)
-        ) {
+        if matches!(self.state, FeedPhase::Opened | FeedPhase::Restoring(_)) {
             self.progress = ReplicatorProgress {
                 last_index: position.commit.index,
                 commit_index: position.commit.index,
@@ -291,8 +290,8 @@ impl NodeToReplicatorSender {
             self.directory_level = Some(position.directory_level);
             self.leading = position.on_leader.then(LeadershipUpdate::default);
             self.executes_all = Some(position.executes_all);
-            self.parking = ParkedOperationSetSync::default();
-            self.state = ReplicatorSenderPhase::Comparing {
+            self.parking = ParkingFeed::default();
+            self.state = FeedPhase::Comparing {
                 position,
                 was_told_to_wait: false,
             };
@@ -306,13 +305,10 @@ impl NodeToReplicatorSender {
     pub(super) fn progress(&mut self, progress: ReplicatorProgress) {
         self.progress = progress;
         match &mut self.state {
-            ReplicatorSenderPhase::Feeding(feeding) => feeding.received(progress.last_index),
-            ReplicatorSenderPhase::Restoring(restoring) => {
+            FeedPhase::Feeding(feeding) => feeding.received(progress.last_index),
+            FeedPhase::Restoring(restoring) => {
                 if let Some(index) = restoring.restored_through(progress.executed_index) {
-                    self.state = ReplicatorSenderPhase::Feeding(ReplicatorSendWindow::after(
-                        index,
-                        restoring.last() + 1,
-                    ));
+                    self.state = FeedPhase::Feeding(FeedWindow::after(index, restoring.last() + 1));
                 }
             }
             _ => {}
@@ -321,37 +317,31 @@ impl NodeToReplicatorSender {
 
     /// Whether the replicator is ready to get operations. Unlike `is_connected`, this is false while it is restored from a snapshot.
     pub(super) fn is_fed(&self) -> bool {
-        matches!(self.state, ReplicatorSenderPhase::Feeding(_))
+        matches!(self.state, FeedPhase::Feeding(_))
     }
 
     /// The stream has taken a chunk of the state.
     pub(super) fn restore_taken(&mut self) {
-        if let ReplicatorSenderPhase::Restoring(restoring) = &mut self.state {
+        if let FeedPhase::Restoring(restoring) = &mut self.state {
             restoring.chunk_taken();
         }
     }
 
     /// Takes data of the snapshot that is being restored; `None` if it was removed.
     pub(super) fn state_read(&mut self, data: Option<Bytes>) {
-        if let ReplicatorSenderPhase::Restoring(restoring) = &mut self.state {
+        if let FeedPhase::Restoring(restoring) = &mut self.state {
             restoring.chunk_read(data);
         }
     }
 
     /// A stream is open, and it is decided where the replicator continues.
     pub(super) fn is_connected(&self) -> bool {
-        matches!(
-            self.state,
-            ReplicatorSenderPhase::Feeding(_) | ReplicatorSenderPhase::Restoring(_)
-        )
+        matches!(self.state, FeedPhase::Feeding(_) | FeedPhase::Restoring(_))
     }
 
     /// A stream is open, and the replicator has sent its position on it.
     pub(super) fn has_position(&self) -> bool {
-        !matches!(
-            self.state,
-            ReplicatorSenderPhase::Closed | ReplicatorSenderPhase::Opened
-        )
+        !matches!(self.state, FeedPhase::Closed | FeedPhase::Opened)
     }
 
     /// The highest feature level that the replicator supports, while a stream to it is open. It has the version of this node.
@@ -405,7 +395,7 @@ impl NodeToReplicatorSender {
     /// The replicator's commit index, if the replicator waits until this node's log reaches it.
     pub(super) fn waits_for(&self) -> Option<OperationIndex> {
         match &self.state {
-            ReplicatorSenderPhase::Comparing {
+            FeedPhase::Comparing {
                 position,
                 was_told_to_wait: true,
             } => Some(position.commit.index),
@@ -415,7 +405,7 @@ impl NodeToReplicatorSender {
 
     /// Whether the replicator waits for a newer snapshot than this node has.
     pub(super) fn waits_for_snapshot(&self) -> bool {
-        matches!(&self.state, ReplicatorSenderPhase::Comparing { position, was_told_to_wait: true } if position.needs_state)
+        matches!(&self.state, FeedPhase::Comparing { position, was_told_to_wait: true } if position.needs_state)
     }
 
     /// The log was truncated, so entries that were read for a comparison may be outdated. The replicator has none of them.
@@ -424,7 +414,7 @@ impl NodeToReplicatorSender {
     }
 
     pub(super) fn entries_read(&mut self, entries: Vec<LogEntry>) {
-        let is_comparing = matches!(self.state, ReplicatorSenderPhase::Comparing { .. });
+        let is_comparing = matches!(self.state, FeedPhase::Comparing { .. });
         // The search for a position needs the entries of all its reads.
         if !is_comparing {
             self.read_back.clear();
@@ -433,7 +423,7 @@ impl NodeToReplicatorSender {
     }
 
     /// Returns everything that can be sent or has to be read now.
-    pub(super) fn poll(&mut self, mut view: ReplicatorSenderContext<'_>) -> Vec<ReplicatorSenderEffect> {
+    pub(super) fn poll(&mut self, mut view: FeedView<'_>) -> Vec<FeedStep> {
         if !self.keeps_history {
             view.start = *view.log.base();
             view.first_snapshot = None;
@@ -442,10 +432,10 @@ impl NodeToReplicatorSender {
         self.permit_sealing(view, &mut steps);
         self.switch_to_copy(view, &mut steps);
         self.send_executed_by_parent(view, &mut steps);
-        if let ReplicatorSenderPhase::Comparing { .. } = self.state {
+        if let FeedPhase::Comparing { .. } = self.state {
             self.compare(view, &mut steps);
         }
-        if let ReplicatorSenderPhase::Restoring(_) = self.state {
+        if let FeedPhase::Restoring(_) = self.state {
             self.restore_next(&mut steps);
         }
         if self.is_fed()
@@ -461,7 +451,7 @@ impl NodeToReplicatorSender {
             };
             self.restart_stream(why, &mut steps);
         }
-        if let ReplicatorSenderPhase::Feeding(_) = self.state {
+        if let FeedPhase::Feeding(_) = self.state {
             self.send_feature_level(view, &mut steps);
             while !view.may_delay && self.feed_next(view, &mut steps) {}
             self.send_leading(view, &mut steps);
@@ -470,20 +460,20 @@ impl NodeToReplicatorSender {
     }
 
     /// Whether more operations may be executed than the replicator knows.
-    pub(super) fn has_unsent_commits(&self, view: ReplicatorSenderContext<'_>) -> bool {
+    pub(super) fn has_unsent_commits(&self, view: FeedView<'_>) -> bool {
         self.commit_sent().is_some_and(|commit| commit < view.committed())
     }
 
     /// The last operation that the replicator has or was sent, while it is fed.
     pub(super) fn commit_sent(&self) -> Option<OperationIndex> {
         match &self.state {
-            ReplicatorSenderPhase::Feeding(feeding) => Some(feeding.sent()),
+            FeedPhase::Feeding(feeding) => Some(feeding.sent()),
             _ => None,
         }
     }
 
-    fn restore_next(&mut self, steps: &mut Vec<ReplicatorSenderEffect>) {
-        let ReplicatorSenderPhase::Restoring(restoring) = &mut self.state else {
+    fn restore_next(&mut self, steps: &mut Vec<FeedStep>) {
+        let FeedPhase::Restoring(restoring) = &mut self.state else {
             return;
         };
         if restoring.is_snapshot_removed() {
@@ -496,12 +486,8 @@ impl NodeToReplicatorSender {
     }
 
     /// Feeds one message. Returns whether there may be another.
-    fn feed_next(
-        &mut self,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) -> bool {
-        let ReplicatorSenderPhase::Feeding(feeding) = &mut self.state else {
+    fn feed_next(&mut self, view: FeedView<'_>, steps: &mut Vec<FeedStep>) -> bool {
+        let FeedPhase::Feeding(feeding) = &mut self.state else {
             return false;
         };
         if let Ok(has_more) = feeding.feed_next(view, &mut self.read_back, steps) {
@@ -515,19 +501,15 @@ impl NodeToReplicatorSender {
     }
 
     /// Ends the stream. The runtime prints the reason in the node's log and tries again later.
-    fn close(&mut self, why: String, steps: &mut Vec<ReplicatorSenderEffect>) {
-        self.state = ReplicatorSenderPhase::Closed;
-        steps.push(ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Close {
-            why,
-        }));
+    fn close(&mut self, why: String, steps: &mut Vec<FeedStep>) {
+        self.state = FeedPhase::Closed;
+        steps.push(FeedStep::End(ReplicatorStreamCloseReason::Close { why }));
     }
 
     /// Ends the stream so that another begins at once. The runtime prints the reason in the node's log.
-    fn restart_stream(&mut self, why: &str, steps: &mut Vec<ReplicatorSenderEffect>) {
-        self.state = ReplicatorSenderPhase::Closed;
+    fn restart_stream(&mut self, why: &str, steps: &mut Vec<FeedStep>) {
+        self.state = FeedPhase::Closed;
         let why = why.to_owned();
-        steps.push(ReplicatorSenderEffect::End(
-            ReplicatorStreamCloseReason::Restart { why },
-        ));
+        steps.push(FeedStep::End(ReplicatorStreamCloseReason::Restart { why }));
     }
 }

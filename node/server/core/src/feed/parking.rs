@@ -13,7 +13,7 @@ use raftlog_replicate_log::CommittedParkedOperations;
 
 /// The exchange on one stream.
 #[derive(Debug, Default)]
-pub(super) struct ParkedOperationSetSync {
+pub(super) struct ParkingFeed {
     epoch: u64,
     /// The last message to the replicator. Before the first, the replicator assumes the default.
     sent: ParkedOperationSetVersion,
@@ -34,7 +34,7 @@ fn revision(log: &ReplicaLog) -> Option<u64> {
         .then(|| log.state().committed_parked_revision())
 }
 
-impl ParkedOperationSetSync {
+impl ParkingFeed {
     /// Whether a replicator that knows of commits up to `known` can start from the committed set.
     pub(super) fn can_begin_epoch(log: &ReplicaLog, known: OperationIndex) -> bool {
         revision(log).is_none()
@@ -49,7 +49,7 @@ impl ParkedOperationSetSync {
         self.epoch += 1;
     }
 
-    /// Whether the replicator lacks anything that [`ParkedOperationSetSync::next_message`] would tell it.
+    /// Whether the replicator lacks anything that [`ParkingFeed::next_message`] would tell it.
     pub(super) fn has_update(&self, log: &ReplicaLog, known: OperationIndex) -> bool {
         let sent = self.sent;
         (sent.revision, sent.epoch) != (revision(log), self.epoch)

@@ -3,23 +3,23 @@
 use raftlog_application::entry::LogEntry;
 use raftlog_model::ids::{LogIndex, OperationIndex};
 
-use super::{BATCH_BYTES_MAX, ReplicatorSenderEffect};
+use super::{BATCH_BYTES_MAX, FeedStep};
 
 #[derive(Debug, Default)]
-pub(super) struct ReplicatorSenderWalBuffer {
+pub(super) struct ReadBack {
     is_reading: bool,
     /// Entries that were read and not used yet.
     entries: Vec<LogEntry>,
 }
 
-impl ReplicatorSenderWalBuffer {
+impl ReadBack {
     /// Starts a read, unless a read is pending.
-    pub(super) fn request(&mut self, first: LogIndex, last: LogIndex) -> Option<ReplicatorSenderEffect> {
+    pub(super) fn request(&mut self, first: LogIndex, last: LogIndex) -> Option<FeedStep> {
         if self.is_reading {
             return None;
         }
         self.is_reading = true;
-        Some(ReplicatorSenderEffect::Read {
+        Some(FeedStep::Read {
             first,
             last,
             bytes_max: BATCH_BYTES_MAX,
@@ -96,7 +96,7 @@ mod tests {
         let submitter = SubmitterIdentity::new("c".repeat(400).into()).unwrap();
         let payload = Payload::Submission(Submission::new(operations, submitter, UnixMicros(1)));
         let entry = |at| ReplicatedState::default().next_entry(LogIndex(at), Term(1), payload.clone());
-        let mut read_back = ReplicatorSenderWalBuffer::default();
+        let mut read_back = ReadBack::default();
         read_back.finish((1..=5).map(entry).collect());
         let counts =
             [1, 3, 5, 6].map(|first| read_back.take_from(LogIndex(first)).map(|entries| entries.len()));

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use raftlog_model::ids::{LogIndex, OperationIndex};
 
-use super::ReplicatorSenderEffect;
+use super::FeedStep;
 use crate::api::ToReplicator;
 use crate::snapshot::SnapshotContentsInfo;
 
 #[derive(Debug)]
-pub(super) struct SnapshotRestoreSender {
+pub(super) struct SnapshotRestore {
     /// The last entry that the snapshot covers.
     last: LogIndex,
     contents: SnapshotContentsInfo,
@@ -32,7 +32,7 @@ enum SnapshotRestoreChunkState {
     Complete,
 }
 
-impl SnapshotRestoreSender {
+impl SnapshotRestore {
     pub(super) fn new(last: LogIndex, contents: SnapshotContentsInfo) -> Self {
         Self {
             last,
@@ -50,11 +50,11 @@ impl SnapshotRestoreSender {
         matches!(self.chunk, SnapshotRestoreChunkState::Removed)
     }
 
-    pub(super) fn next_step(&mut self) -> Option<ReplicatorSenderEffect> {
+    pub(super) fn next_step(&mut self) -> Option<FeedStep> {
         let data = match std::mem::replace(&mut self.chunk, SnapshotRestoreChunkState::Sent) {
             SnapshotRestoreChunkState::Unread if self.contents.state_bytes > 0 => {
                 self.chunk = SnapshotRestoreChunkState::Reading;
-                return Some(ReplicatorSenderEffect::ReadState {
+                return Some(FeedStep::ReadState {
                     last: self.last,
                     offset: self.offset,
                 });
@@ -69,10 +69,7 @@ impl SnapshotRestoreSender {
         };
         let offset = self.offset;
         self.offset += data.len() as u64;
-        Some(ReplicatorSenderEffect::Send(ToReplicator::Restore {
-            offset,
-            data,
-        }))
+        Some(FeedStep::Send(ToReplicator::Restore { offset, data }))
     }
 
     /// Takes the data of a read; `None` if the snapshot was removed.

@@ -6,16 +6,16 @@ use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_replicate_log::LogOperation;
 
-use super::feeding::ReplicatorSendWindow;
-use super::read_back::ReplicatorSenderWalBuffer;
-use super::restoring::SnapshotRestoreSender;
-use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderPhase};
+use super::feeding::FeedWindow;
+use super::read_back::ReadBack;
+use super::restoring::SnapshotRestore;
+use super::{FeedPhase, FeedStep, FeedView, ReplicatorFeed};
 use crate::api::{
     ExecutorSnapshotDescriptor, OperationPosition, ReplicatorPosition, ReplicatorStartAction, ToReplicator,
 };
 
 /// Why it is not decided where the replicator continues.
-enum ReplicatorResumeBlocker {
+enum StartObstacle {
     /// This entry has to be read back from disk first.
     Unread(LogIndex),
     /// The replicator has committed another operation at this position than the cluster.
@@ -36,14 +36,10 @@ enum LogPositionMatch {
     Compacted,
 }
 
-impl NodeToReplicatorSender {
+impl ReplicatorFeed {
     /// Tells the replicator where it continues, or closes the stream if it cannot.
-    pub(super) fn compare(
-        &mut self,
-        mut view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
-    ) {
-        let ReplicatorSenderPhase::Comparing {
+    pub(super) fn compare(&mut self, mut view: FeedView<'_>, steps: &mut Vec<FeedStep>) {
+        let FeedPhase::Comparing {
             position,
             was_told_to_wait,
         } = self.state
@@ -93,12 +89,12 @@ impl NodeToReplicatorSender {
         ) {
             Ok(ReplicatorStartAction::WaitUntil(_)) if was_told_to_wait => {}
             Ok(action) => self.start(position, action, snapshot_follows, view, steps),
-            Err(ReplicatorResumeBlocker::Unread(index)) => steps.extend(self.read_back.request(index, index)),
-            Err(ReplicatorResumeBlocker::Diverged(position)) => {
+            Err(StartObstacle::Unread(index)) => steps.extend(self.read_back.request(index, index)),
+            Err(StartObstacle::Diverged(position)) => {
                 let why = describe_divergence(position, view, &self.read_back);
                 self.close(why, steps);
             }
-            Err(ReplicatorResumeBlocker::Gap) => {
+            Err(StartObstacle::Gap) => {
                 let why = format!(
                     "its replicator keeps all operations and has those up to index {}, but this node's log begins with index {}: \
                      they may be the only copy; if you can lose them, start the replicator with an empty directory, or replace this member \
@@ -109,7 +105,7 @@ impl NodeToReplicatorSender {
                 self.gap = Some(why.clone());
                 self.close(why, steps);
             }
-            Err(ReplicatorResumeBlocker::NoSnapshot) => {
+            Err(StartObstacle::NoSnapshot) => {
                 let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are damaged, or of \
                            another member's log; if you can lose the operations that no other member has, replace this member with \
                            'raftctl member replace NODE'";
@@ -136,13 +132,13 @@ impl NodeToReplicatorSender {
         position: ReplicatorPosition,
         action: ReplicatorStartAction,
         snapshot_follows: bool,
-        view: ReplicatorSenderContext<'_>,
-        steps: &mut Vec<ReplicatorSenderEffect>,
+        view: FeedView<'_>,
+        steps: &mut Vec<FeedStep>,
     ) {
         let commit = view.committed();
         self.gap = None;
         self.state = match (action, view.snapshot) {
-            (ReplicatorStartAction::WaitUntil(_), _) => ReplicatorSenderPhase::Comparing {
+            (ReplicatorStartAction::WaitUntil(_), _) => FeedPhase::Comparing {
                 // A replicator that hears that no snapshot follows stops awaiting one, and would reject a later one.
                 position: ReplicatorPosition {
                     awaits_snapshot: position.awaits_snapshot
@@ -155,7 +151,7 @@ impl NodeToReplicatorSender {
                 if contents.position.index > position.commit.index {
                     self.base = contents.position;
                 }
-                ReplicatorSenderPhase::Restoring(SnapshotRestoreSender::new(last, contents))
+                FeedPhase::Restoring(SnapshotRestore::new(last, contents))
             }
             (ReplicatorStartAction::Restore(_), None) => {
                 unreachable!("only an existing snapshot is restored")
@@ -165,7 +161,7 @@ impl NodeToReplicatorSender {
             }
             (ReplicatorStartAction::ResumeFrom(next), _) => {
                 let from = entry_to_feed(next - 1, view, &self.read_back);
-                ReplicatorSenderPhase::Feeding(ReplicatorSendWindow::after(next - 1, from))
+                FeedPhase::Feeding(FeedWindow::after(next - 1, from))
             }
         };
         if matches!(action, ReplicatorStartAction::Restore(_)) && !snapshot_follows {
@@ -176,7 +172,7 @@ impl NodeToReplicatorSender {
             self.read_back.clear();
         }
         self.send_feature_level(view, steps);
-        steps.push(ReplicatorSenderEffect::Send(ToReplicator::Start {
+        steps.push(FeedStep::Send(ToReplicator::Start {
             action,
             commit,
             attributes_from: view.log.state().committed_attributes_from(),
@@ -189,9 +185,9 @@ impl NodeToReplicatorSender {
 fn find_start(
     position: &ReplicatorPosition,
     keeps_history: bool,
-    view: ReplicatorSenderContext<'_>,
-    read_back: &ReplicatorSenderWalBuffer,
-) -> Result<ReplicatorStartAction, ReplicatorResumeBlocker> {
+    view: FeedView<'_>,
+    read_back: &ReadBack,
+) -> Result<ReplicatorStartAction, StartObstacle> {
     let commit = position.commit;
     if position.needs_state {
         return match view.snapshot {
@@ -213,20 +209,20 @@ fn find_start(
     match compare_position(commit, view, read_back) {
         LogPositionMatch::Equal => Ok(ReplicatorStartAction::ResumeFrom(commit.index + 1)),
         LogPositionMatch::Compacted if keeps_history && commit.index > position.log_begins_after() => {
-            Err(ReplicatorResumeBlocker::Gap)
+            Err(StartObstacle::Gap)
         }
         LogPositionMatch::Compacted => restore(view),
-        LogPositionMatch::Unread(index) => Err(ReplicatorResumeBlocker::Unread(index)),
+        LogPositionMatch::Unread(index) => Err(StartObstacle::Unread(index)),
         LogPositionMatch::Different if commit.index <= view.committed() => {
-            Err(ReplicatorResumeBlocker::Diverged(commit))
+            Err(StartObstacle::Diverged(commit))
         }
         // This node's log has another, uncommitted entry there, which the leader will replace.
         LogPositionMatch::Different => Ok(ReplicatorStartAction::WaitUntil(commit.index)),
     }
 }
 
-fn restore(view: ReplicatorSenderContext<'_>) -> Result<ReplicatorStartAction, ReplicatorResumeBlocker> {
-    let (_, contents) = view.snapshot.ok_or(ReplicatorResumeBlocker::NoSnapshot)?;
+fn restore(view: FeedView<'_>) -> Result<ReplicatorStartAction, StartObstacle> {
+    let (_, contents) = view.snapshot.ok_or(StartObstacle::NoSnapshot)?;
     Ok(ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
         position: contents.position,
         size: contents.state_bytes,
@@ -235,8 +231,8 @@ fn restore(view: ReplicatorSenderContext<'_>) -> Result<ReplicatorStartAction, R
 
 fn compare_position(
     position: OperationPosition,
-    view: ReplicatorSenderContext<'_>,
-    read_back: &ReplicatorSenderWalBuffer,
+    view: FeedView<'_>,
+    read_back: &ReadBack,
 ) -> LogPositionMatch {
     if position.index < view.start.operation_index {
         return LogPositionMatch::Compacted;
@@ -257,7 +253,7 @@ fn compare_position(
 }
 
 /// The base or the start of the log, if `operation` is the last operation that it covers.
-fn known_end(operation: OperationIndex, view: ReplicatorSenderContext<'_>) -> Option<LastCompactedEntryInfo> {
+fn known_end(operation: OperationIndex, view: FeedView<'_>) -> Option<LastCompactedEntryInfo> {
     let ends = [*view.log.base(), view.start];
     ends.into_iter().find(|end| end.operation_index == operation)
 }
@@ -265,8 +261,8 @@ fn known_end(operation: OperationIndex, view: ReplicatorSenderContext<'_>) -> Op
 /// The entry with an operation after the start of the log; `None` beyond its end. The error is an entry to read back first.
 fn entry_with<'a>(
     operation: OperationIndex,
-    view: ReplicatorSenderContext<'a>,
-    read_back: &'a ReplicatorSenderWalBuffer,
+    view: FeedView<'a>,
+    read_back: &'a ReadBack,
 ) -> Result<Option<&'a LogEntry>, LogIndex> {
     let base = view.log.base();
     if operation <= base.operation_index {
@@ -281,11 +277,7 @@ fn entry_with<'a>(
 }
 
 /// The entry from which the feed searches for the operation after `agreed`. Both logs were found to be equal up to `agreed`.
-fn entry_to_feed(
-    agreed: OperationIndex,
-    view: ReplicatorSenderContext<'_>,
-    read_back: &ReplicatorSenderWalBuffer,
-) -> LogIndex {
+fn entry_to_feed(agreed: OperationIndex, view: FeedView<'_>, read_back: &ReadBack) -> LogIndex {
     let base = view.log.base();
     if agreed >= base.operation_index {
         return base.position.index + 1;
@@ -305,11 +297,7 @@ fn position_in(entry: &LogEntry, index: OperationIndex) -> Option<OperationPosit
 }
 
 /// The reason for closing the stream to a replicator that has committed another operation at this position than the cluster.
-fn describe_divergence(
-    position: OperationPosition,
-    view: ReplicatorSenderContext<'_>,
-    read_back: &ReplicatorSenderWalBuffer,
-) -> String {
+fn describe_divergence(position: OperationPosition, view: FeedView<'_>, read_back: &ReadBack) -> String {
     let index = position.index;
     let entry = entry_with(index, view, read_back).ok().flatten();
     let end = known_end(index, view).unwrap_or(*view.log.base());

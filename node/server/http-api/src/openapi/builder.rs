@@ -6,7 +6,6 @@ use axum::http::StatusCode;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::operations::{API_DESCRIPTION, TOKEN_DESCRIPTION};
 use super::problems::{self, OpenApiErrorResponse};
 use super::schemas;
 use crate::model::parameters;
@@ -15,6 +14,13 @@ use crate::model::route::{ApiRoute, RawBytesBody, TypedApiRoute};
 use crate::model::submissions::CloudEventBody;
 use crate::parameters::typed::{AnyApiParameter, ParameterLocation};
 use crate::problem::TEMPORARY_STATUSES;
+
+const API_DESCRIPTION: &str = "The HTTP API on the client port of every node. Unknown parameters and JSON fields are rejected, \
+    and so are If-Match, If-None-Match and If-Unmodified-Since on a POST, PUT or DELETE. In a \
+    request, an optional field may also be null, which means that it is not set. Responses may gain \
+    fields. A failed submission without a problem document has an unknown outcome.";
+const TOKEN_DESCRIPTION: &str = "The token of a Kubernetes ServiceAccount, over TLS. A client may show a certificate of the \
+    client CA instead.";
 
 /// The parameters that are components, with their names in generated clients.
 const SHARED_PARAMETERS: [(&str, &AnyApiParameter); 6] = [

@@ -5,12 +5,6 @@ use super::problems;
 use crate::model::endpoints;
 use crate::model::operations::LoggedOperationJson;
 
-pub(super) const API_DESCRIPTION: &str = "The HTTP API on the client port of every node. Unknown parameters and JSON fields are rejected, \
-    and so are If-Match, If-None-Match and If-Unmodified-Since on a POST, PUT or DELETE. In a \
-    request, an optional field may also be null, which means that it is not set. Responses may gain \
-    fields. A failed submission without a problem document has an unknown outcome.";
-pub(super) const TOKEN_DESCRIPTION: &str = "The token of a Kubernetes ServiceAccount, over TLS. A client may show a certificate of the \
-    client CA instead.";
 const FOR_OWNER: &str = "Needs the permissions consume and read, and is only for the owner and admin.";
 
 pub(super) fn describe(api: &mut OpenApiBuilder) {

@@ -14,35 +14,12 @@ use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::leader::ReadOnlyLeaderState;
+use super::planned_raise::{PlannedRaise, RaiseCause};
 use super::{Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::RaftNotice;
 use crate::log::{ControlPayload, RaftEntry, RaftLogState};
 use crate::message::RaftMessageBody;
-
-/// A leader's plan to raise the level to the highest that all members support.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct PlannedRaise {
-    cause: RaiseCause,
-    /// The round in which all members have to confirm their support; `None` while one of them blocks the raise.
-    round: Option<u64>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RaiseCause {
-    /// The cluster is new, so there is no upgrade that anyone could want to undo. Until this time, the leader waits for all members and
-    /// their replicators, so that its first clients find them.
-    Founding { waits_until: MonotonicTime },
-    /// A command has asked for the raise.
-    Command,
-}
-
-impl PlannedRaise {
-    /// Whether the cluster is new, and no longer waits for the members and replicators that are late.
-    fn is_overdue(self, now: MonotonicTime) -> bool {
-        matches!(self.cause, RaiseCause::Founding { waits_until } if now >= waits_until)
-    }
-}
 
 impl<A: RaftApplication> Raft<A> {
     /// The feature level for the next entry of the log. Rules for entries check this level.

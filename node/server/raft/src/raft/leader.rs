@@ -7,9 +7,9 @@ use raftlog_model::ids::{LogIndex, MemberId, RequestId, Term};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::feature_level::PlannedRaise;
 use super::follower::FollowerState;
 use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_TRANSFER_INTERVAL, LocalMemberHealth};
+use super::planned_raise::PlannedRaise;
 use super::reads::LeaderReadIndexQueue;
 use super::transfer::PlannedLeadershipTransfer;
 use super::{FollowerProgress, Raft, RoleState};

@@ -9,6 +9,7 @@ mod history;
 mod leader;
 mod lease;
 mod members;
+mod planned_raise;
 mod progress;
 mod proposals;
 mod reads;

@@ -20,11 +20,11 @@ use super::{
 };
 use crate::{
     connection::GrpcConnection,
+    connection::loads::BatchedSubjectReadOutcome,
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
     holder_search::ReplicaWithHistorySearch,
     leader_preference::SLOW_LOAD,
-    loads::BatchedSubjectReadOutcome,
     retry::{CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome},
     security::CallCredentials,
     selection::{ExpiredRange, History, ReadResultLimit, Selection},

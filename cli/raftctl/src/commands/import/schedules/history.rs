@@ -2,18 +2,10 @@
 //! where it was made. Pure.
 
 use raftlog_client::{Error, LoggedOperation};
-use raftlog_replicate_log::schedule::{ScheduleRecord, ScheduleSetting};
+use raftlog_replicate_log::schedule::ScheduleRecord;
 
-use super::list::{ImportedSchedule, ImportedSettingTimes};
-use crate::{operation::original_time, settings::flags, terminal::text};
-
-/// The header of a copied schedule's future operation. It is not `original-time`, which would make a new event look old to an erasure.
-pub(super) const ORIGINAL_SET_TIME: &str = "original-set-time";
-
-/// When a setting was made in its first cluster, if it is a copy.
-pub(super) fn first_set_micros(setting: &ScheduleSetting) -> Option<u64> {
-    Some(flags::time(setting.headers.get(ORIGINAL_SET_TIME)?)?.start_micros())
-}
+use super::list::{ImportedSchedule, ImportedSettingTimes, first_set_micros};
+use crate::{operation::original_time, terminal::text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ImportScheduleStep {

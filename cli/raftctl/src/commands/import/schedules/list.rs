@@ -9,25 +9,30 @@ use std::{
 use anyhow::{Context as _, ensure};
 use raftlog_client::{Append, Error, NewOperation};
 use raftlog_replicate_log::schedule::{
-    CheckedScheduleOperation, SCHEDULE_PREFIX, ScheduleRecord, ScheduleSubject, ScheduleTime,
+    CheckedScheduleOperation, SCHEDULE_PREFIX, ScheduleRecord, ScheduleSetting, ScheduleSubject, ScheduleTime,
 };
 use raftlog_time::UnixMicros;
 use serde::{Deserialize, Serialize};
 use tempfile::SpooledTempFile;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
-use super::{
-    super::{
-        formats::ImportRefusal,
-        operation::now_micros,
-        source::{temporary_file, temporary_file_failure},
-    },
-    history::{ORIGINAL_SET_TIME, first_set_micros},
+use super::super::{
+    formats::ImportRefusal,
+    operation::now_micros,
+    source::{temporary_file, temporary_file_failure},
 };
 use crate::{
     operation::{attributes, json_line::JsonLineOperation},
     settings::flags,
 };
+
+/// The header of a copied schedule's future operation. It is not `original-time`, which would make a new event look old to an erasure.
+const ORIGINAL_SET_TIME: &str = "original-set-time";
+
+/// When a setting was made in its first cluster, if it is a copy.
+pub(super) fn first_set_micros(setting: &ScheduleSetting) -> Option<u64> {
+    Some(flags::time(setting.headers.get(ORIGINAL_SET_TIME)?)?.start_micros())
+}
 
 /// This many take about 530 MiB.
 const SCHEDULES_MAX: usize = 14_000_000;

@@ -15,7 +15,7 @@ use raftlog_proto::{FILTERS_MAX, schedule::owning_subject};
 use serde::Serialize;
 
 use super::{
-    ImportArgs, horizon::ImportHistoryHorizon, overlap, pass::ImportPassKind,
+    ImportArgs, horizon::ImportHistoryHorizon, overlap, pass_kind::ImportPassKind,
     permission::ImportPermissionChecker, submission,
 };
 use crate::{cluster::retained::read_retained, terminal::text};

@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::effect::ExecutorEvent;
 use crate::runtime::run_tracker::{ExecutionPermit, RevocableExecutionBatch};
-use crate::scheduler::{DeliverySchedulerEvent, DeliverySchedulerInitialState};
+use crate::scheduler::{DeliverySchedulerEvent, SchedulerTakeover};
 
 /// Messages that the core has not taken. The executor begins nothing while the queue is full.
 const REPORTS_MAX: usize = 64;
@@ -16,7 +16,7 @@ const REPORTS_MAX: usize = 64;
 pub(crate) enum DeliveryExecutorRequest {
     /// Begin to execute. It precedes the first run that has the same permit.
     TakeOver {
-        takeover: DeliverySchedulerInitialState,
+        takeover: SchedulerTakeover,
         leader_term: Option<Term>,
         permit: ExecutionPermit,
     },

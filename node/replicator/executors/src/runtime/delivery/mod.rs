@@ -31,8 +31,8 @@ use super::run_tracker::{ExecutionPermit, RevocableExecutionBatch};
 use crate::effect::ExecutorEvent;
 use crate::scheduler::{
     DeliveryAttemptId, DeliveryBatchByteLimit, DeliveryProgressReport, DeliveryScheduler,
-    DeliverySchedulerEffect, DeliverySchedulerEvent, DeliverySchedulerInitialState, ExecutorCommandRejection,
-    OnFailure, OperationDeliveryFailure,
+    DeliverySchedulerEffect, DeliverySchedulerEvent, ExecutorCommandRejection, OnFailure,
+    OperationDeliveryFailure, SchedulerTakeover,
 };
 use attempt::ExecutionAttempt;
 use dead_letters::DeadLetterFiles;
@@ -258,12 +258,8 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
         match &mut self.epoch {
             Some(epoch) => epoch.leader_term = run.leader_term,
             None => {
-                self.begin_epoch(
-                    DeliverySchedulerInitialState::default(),
-                    run.leader_term,
-                    run.permit,
-                )
-                .await;
+                self.begin_epoch(SchedulerTakeover::default(), run.leader_term, run.permit)
+                    .await;
             }
         }
         self.handle(DeliverySchedulerEvent::Committed(run.operations));
@@ -290,7 +286,7 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
 
     async fn begin_epoch(
         &mut self,
-        takeover: DeliverySchedulerInitialState,
+        takeover: SchedulerTakeover,
         leader_term: Option<Term>,
         permit: ExecutionPermit,
     ) {

@@ -78,7 +78,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     let (mut executor, mut calling) = DeliveryExecutor::new(MockRejectingEndpoint, link, setup);
     let permit = ExecutionPermitTracker::default().permit().unwrap();
     executor
-        .begin_epoch(DeliverySchedulerInitialState::default(), None, permit)
+        .begin_epoch(SchedulerTakeover::default(), None, permit)
         .await;
     executor.handle(DeliverySchedulerEvent::Committed(vec![LogOperation {
         index: OperationIndex(1),

@@ -10,7 +10,7 @@ use super::{ExecutionCoreAccess, ExecutorRuntime};
 use crate::effect::ExecutorEvent;
 use crate::parking::{OperationParkingBlockedReason, ParkedOperationsCore};
 use crate::runtime::results::AwaitedExecutionResults;
-use crate::scheduler::{DeliveryProgressReport, DeliverySchedulerInitialState, SchedulerParkingChange};
+use crate::scheduler::{DeliveryProgressReport, SchedulerParkingChange, SchedulerTakeover};
 
 impl ExecutorRuntime {
     pub(super) fn take_report(
@@ -32,11 +32,7 @@ impl ExecutorRuntime {
     }
 
     /// Records the outcomes of the operations after the executed index that the executor takes over, and therefore will not execute.
-    pub(super) fn note_takeover(
-        &mut self,
-        takeover: &DeliverySchedulerInitialState,
-        core: &impl ExecutionCoreAccess,
-    ) {
+    pub(super) fn note_takeover(&mut self, takeover: &SchedulerTakeover, core: &impl ExecutionCoreAccess) {
         let parked = takeover.parked.iter().map(|entry| entry.index);
         let passed = parked.chain(takeover.settled.iter().copied());
         for index in passed.filter(|index| *index > core.executed()) {

@@ -14,8 +14,8 @@ use super::filter;
 use super::lifetimes::{SubjectIndexFixture, run_process};
 use crate::committed::LogReadError;
 use crate::reader::{
-    ExpiredReadGuard, ExpiredReadPolicy, OperationReader, ReadCursor, ReadCursorOutcome,
-    ReadMemoryBudgetClass, ReportedExpiry,
+    ExpiredReadGuard, ExpiredReadPolicy, OperationReader, ReadCursor, ReadCursorOutcome, ReadLane,
+    ReportedExpiry,
 };
 
 const LAST: u64 = 600;
@@ -198,12 +198,8 @@ fn last_counts_only_kept_operations() {
     with_log(async |process, reader| {
         expire(process, 589, 599);
         for (count, expected) in [(1, 1), (2, 2), (21, 21), (50, 50), (119, 119), (u64::MAX, 120)] {
-            let start = reader.start_of_last_kept(
-                OperationIndex(1),
-                OperationIndex(LAST),
-                count,
-                ReadMemoryBudgetClass::CatchUp,
-            );
+            let start =
+                reader.start_of_last_kept(OperationIndex(1), OperationIndex(LAST), count, ReadLane::CatchUp);
             let mut cursor = reader.read(start.await.unwrap(), None);
             assert_eq!(drain(&mut cursor).await.unwrap().len(), expected);
         }

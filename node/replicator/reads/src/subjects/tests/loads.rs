@@ -14,8 +14,8 @@ use super::lifetimes::{SubjectIndexFixture, run_process};
 use crate::committed::LogReadError;
 use crate::reader::SubjectReadLimit::{self, All, First, Last};
 use crate::reader::{
-    ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadOutcome,
-    SubjectReadRequest, to_logged_operation,
+    ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadLane, SubjectReadOutcome, SubjectReadRequest,
+    to_logged_operation,
 };
 
 const LAST: u64 = 600;
@@ -59,7 +59,7 @@ async fn outcome(
     hashes: LogHashVisibility,
 ) -> Result<SubjectReadOutcome, LogReadError> {
     reader
-        .load(&[load], hashes, ReadMemoryBudgetClass::CatchUp)
+        .load(&[load], hashes, ReadLane::CatchUp)
         .await
         .outcomes
         .remove(0)
@@ -178,7 +178,7 @@ fn long_and_large_loads_are_left_to_streams_and_a_call_stays_within_its_share() 
         process.log.lock().unwrap().operations[6].data = vec![0; 220 << 10].into();
         let loads = ["long", "a", "b", "b", "b", "b", "b", "b"].map(|subject| load(&[subject], 1, LAST, All));
         let loaded = reader
-            .load(&loads, LogHashVisibility::Shown, ReadMemoryBudgetClass::CatchUp)
+            .load(&loads, LogHashVisibility::Shown, ReadLane::CatchUp)
             .await;
         let is_loaded = |outcome: Result<SubjectReadOutcome, LogReadError>| {
             outcome.unwrap() != SubjectReadOutcome::NeedsStream
@@ -197,7 +197,7 @@ fn a_hanging_fetch_does_not_keep_a_cached_load_from_returning() {
         process.log.lock().unwrap().delay = Duration::from_hours(1);
         let loads = ["a", "b"].map(|subject| load(&[subject], 1, LAST, All));
         let mut loaded = reader
-            .load(&loads, LogHashVisibility::Shown, ReadMemoryBudgetClass::CatchUp)
+            .load(&loads, LogHashVisibility::Shown, ReadLane::CatchUp)
             .await;
         assert_eq!(decoded(loaded.outcomes.remove(1)).0, [of_b]);
         assert_eq!(

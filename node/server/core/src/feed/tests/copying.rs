@@ -13,12 +13,10 @@ use crate::api::{
     HistoryCopyRequest, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorProgress,
     ReplicatorStreamCloseReason, ToReplicator,
 };
-use crate::feed::{
-    NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderHistoryContext,
-};
+use crate::feed::{FeedStep, FeedView, HistoryView, ReplicatorFeed};
 
 struct HistoryBackfillFixture {
-    feed: NodeToReplicatorSender,
+    feed: ReplicatorFeed,
     log: ReplicaLog,
     target: OperationIndex,
     now: MonotonicTime,
@@ -30,7 +28,7 @@ struct HistoryBackfillFixture {
 impl HistoryBackfillFixture {
     fn up_to(target: u64) -> Self {
         let mut copier = Self {
-            feed: NodeToReplicatorSender::new(cluster(1)),
+            feed: ReplicatorFeed::new(cluster(1)),
             log: log(0),
             target: OperationIndex(target),
             now: MonotonicTime(1),
@@ -55,13 +53,13 @@ impl HistoryBackfillFixture {
 
     /// Returns the new requests, which go to the nodes 2 and 3.
     fn poll(&mut self) -> Vec<HistoryCopyRequest> {
-        let history = &ReplicatorSenderHistoryContext {
+        let history = &HistoryView {
             retain_all: true,
             moved_after: Some(OperationPosition::default()),
             awaited: Some(self.target),
-            ..ReplicatorSenderHistoryContext::NONE
+            ..HistoryView::NONE
         };
-        let view = ReplicatorSenderContext {
+        let view = FeedView {
             history,
             ..view(&self.log, OperationIndex(0))
         };
@@ -71,12 +69,12 @@ impl HistoryBackfillFixture {
         let mut requests = Vec::new();
         for step in steps {
             match step {
-                ReplicatorSenderEffect::Copy(request) => requests.push(*request),
-                ReplicatorSenderEffect::Send(ToReplicator::Copied(operations)) => {
+                FeedStep::Copy(request) => requests.push(*request),
+                FeedStep::Send(ToReplicator::Copied(operations)) => {
                     assert_eq!(operations.more_follow, operations.last < self.target);
                     self.fed.extend(operations.first.0..=operations.last.0);
                 }
-                ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Restart { .. }) => {
+                FeedStep::End(ReplicatorStreamCloseReason::Restart { .. }) => {
                     self.has_ended = true;
                 }
                 _ => {}
@@ -243,20 +241,18 @@ fn a_hole_may_end_after_its_range_and_after_the_target() {
 fn founder_that_has_missed_every_operation_skips_no_execution() {
     for (has_joined, expected) in [(true, 100), (false, 0)] {
         let mut copier = HistoryBackfillFixture::up_to(100);
-        let history = &ReplicatorSenderHistoryContext {
+        let history = &HistoryView {
             has_joined,
             moved_after: Some(OperationPosition::default()),
             awaited: Some(copier.target),
-            ..ReplicatorSenderHistoryContext::NONE
+            ..HistoryView::NONE
         };
-        let steps = copier.feed.poll(ReplicatorSenderContext {
+        let steps = copier.feed.poll(FeedView {
             history,
             ..view(&copier.log, OperationIndex(0))
         });
         let skipped = steps.iter().find_map(|step| match step {
-            ReplicatorSenderEffect::Send(ToReplicator::Start { new_member_after, .. }) => {
-                Some(new_member_after.0)
-            }
+            FeedStep::Send(ToReplicator::Start { new_member_after, .. }) => Some(new_member_after.0),
             _ => None,
         });
         assert_eq!(skipped, Some(expected));

@@ -8,7 +8,7 @@ use raftlog_replicate_log::version::VersionMismatch;
 
 use super::{cluster, empty_position, log, operation_at, other_operation, position, push, started, view};
 use crate::api::ToReplicator;
-use crate::feed::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect};
+use crate::feed::{FeedStep, FeedView, ReplicatorFeed};
 
 /// Two operations, and then a raise to each of these levels. The operations are committed.
 fn raised_to(levels: &[FeatureLevel]) -> ReplicaLog {
@@ -20,21 +20,16 @@ fn raised_to(levels: &[FeatureLevel]) -> ReplicaLog {
     log
 }
 
-fn kinds(steps: &[ReplicatorSenderEffect]) -> Vec<String> {
-    let kind = |step: &ReplicatorSenderEffect| match step {
-        ReplicatorSenderEffect::Send(ToReplicator::FeatureLevel(level)) => format!("level {level}"),
-        ReplicatorSenderEffect::Send(ToReplicator::Start { .. }) => "start".to_owned(),
-        ReplicatorSenderEffect::Send(ToReplicator::Feed(operations)) => {
+fn kinds(steps: &[FeedStep]) -> Vec<String> {
+    let kind = |step: &FeedStep| match step {
+        FeedStep::Send(ToReplicator::FeatureLevel(level)) => format!("level {level}"),
+        FeedStep::Send(ToReplicator::Start { .. }) => "start".to_owned(),
+        FeedStep::Send(ToReplicator::Feed(operations)) => {
             format!("commit {}", operations.ends().unwrap()[1].1)
         }
         other => format!("{other:?}"),
     };
-    let is_relevant = |step: &&_| {
-        !matches!(
-            step,
-            ReplicatorSenderEffect::Send(ToReplicator::SealHistory { .. })
-        )
-    };
+    let is_relevant = |step: &&_| !matches!(step, FeedStep::Send(ToReplicator::SealHistory { .. }));
     steps.iter().filter(is_relevant).map(kind).collect()
 }
 
@@ -47,7 +42,7 @@ fn level_precedes_the_start_of_each_stream_and_follows_only_a_committed_raise() 
     assert!(feed.poll(view(&log, OperationIndex(1))).is_empty());
     log.commit_to(log.last().index);
     let latest = format!("level {}", FeatureLevel::LATEST);
-    let delayed = ReplicatorSenderContext {
+    let delayed = FeedView {
         may_delay: true,
         ..view(&log, OperationIndex(2))
     };
@@ -91,8 +86,8 @@ fn replicator_that_is_ahead_of_the_log_is_told_no_level() {
 #[test]
 fn other_version_is_shown_until_the_next_attempt_has_another_outcome() {
     let mismatch = VersionMismatch::check_replicator("0.6.0", None).unwrap_err();
-    for outcome in [NodeToReplicatorSender::opened, NodeToReplicatorSender::closed] {
-        let mut feed = NodeToReplicatorSender::new(cluster(1));
+    for outcome in [ReplicatorFeed::opened, ReplicatorFeed::closed] {
+        let mut feed = ReplicatorFeed::new(cluster(1));
         feed.met_other_version(mismatch.clone());
         assert_eq!(feed.version_mismatch(), Some(&mismatch));
         assert_eq!(feed.replicator_level(), None);

@@ -4,12 +4,12 @@ use raftlog_model::ids::{LogIndex, OperationIndex};
 
 use super::{connected, empty_position, log, operation, push, started, view};
 use crate::api::{ReplicatorProgress, ToReplicator};
-use crate::feed::{ReplicatorSenderContext, ReplicatorSenderEffect};
+use crate::feed::{FeedStep, FeedView};
 
 /// The index and the term of each operation that is fed.
-fn fed(steps: &[ReplicatorSenderEffect]) -> Vec<(u64, u64)> {
+fn fed(steps: &[FeedStep]) -> Vec<(u64, u64)> {
     let operations = steps.iter().flat_map(|step| match step {
-        ReplicatorSenderEffect::Send(ToReplicator::Feed(operations)) => operations.unpack(),
+        FeedStep::Send(ToReplicator::Feed(operations)) => operations.unpack(),
         _ => Vec::new(),
     });
     operations.map(|it| (it.index.0, it.term.0)).collect()
@@ -18,7 +18,7 @@ fn fed(steps: &[ReplicatorSenderEffect]) -> Vec<(u64, u64)> {
 #[test]
 fn only_operations_on_the_nodes_disk_are_fed() {
     let log = log(5);
-    let half_persisted = ReplicatorSenderContext {
+    let half_persisted = FeedView {
         persisted: LogIndex(3),
         ..view(&log, OperationIndex(5))
     };

@@ -4,14 +4,12 @@ use raftlog_model::ids::{OperationIndex, Term};
 
 use super::{empty_position, log, operation_at, position, started, view};
 use crate::api::{ReplicatorPosition, ReplicatorProgress, ToReplicator};
-use crate::feed::{ReplicatorSenderContext, ReplicatorSenderEffect};
+use crate::feed::{FeedStep, FeedView};
 
 /// The term and the mark of each [`ToReplicator::Leading`].
-fn leading_messages(steps: &[ReplicatorSenderEffect]) -> Vec<(Option<Term>, OperationIndex)> {
-    let leading = |step: &ReplicatorSenderEffect| match step {
-        ReplicatorSenderEffect::Send(ToReplicator::Leading(leading)) => {
-            Some((leading.leads, leading.execute_after))
-        }
+fn leading_messages(steps: &[FeedStep]) -> Vec<(Option<Term>, OperationIndex)> {
+    let leading = |step: &FeedStep| match step {
+        FeedStep::Send(ToReplicator::Leading(leading)) => Some((leading.leads, leading.execute_after)),
         _ => None,
     };
     steps.iter().filter_map(leading).collect()
@@ -42,7 +40,7 @@ fn leadership_is_reported_at_once_and_a_mark_after_the_previous_mark_is_reached(
         on_leader: true,
         ..empty_position()
     };
-    let view = |committed, mark, executes_in| ReplicatorSenderContext {
+    let view = |committed, mark, executes_in| FeedView {
         executes_in,
         mark,
         ..view(&log, committed)
@@ -96,7 +94,7 @@ fn only_operations_executed_in_the_leaders_own_term_are_marked() {
         ..position(operation_at(&log, OperationIndex(5)))
     };
     let (mut feed, _) = started(on_leader, &log, OperationIndex(5));
-    let view = |executes_in| ReplicatorSenderContext {
+    let view = |executes_in| FeedView {
         executes_in,
         mark: OperationIndex(2),
         ..view(&log, OperationIndex(5))

@@ -14,7 +14,7 @@ use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_replicate_log::RetentionCap;
 
-use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect};
+use super::{FeedStep, FeedView, ReplicatorFeed};
 use crate::api::{OperationPosition, ReplicatorPosition};
 
 /// A log of term 1 with a no-op and this many operations, all on disk.
@@ -40,14 +40,14 @@ fn push(log: &mut ReplicaLog, term: u64, payload: Payload) {
 }
 
 /// The whole log is on disk, and this many operations are committed.
-fn view(log: &ReplicaLog, committed: OperationIndex) -> ReplicatorSenderContext<'_> {
+fn view(log: &ReplicaLog, committed: OperationIndex) -> FeedView<'_> {
     let commit = if committed == OperationIndex(0) {
         0
     } else {
         log.log_index_of(committed).unwrap().0
     };
-    ReplicatorSenderContext {
-        history: &super::ReplicatorSenderHistoryContext::NONE,
+    FeedView {
+        history: &super::HistoryView::NONE,
         log,
         commit: LogIndex(commit),
         persisted: log.last().index,
@@ -110,8 +110,8 @@ fn empty_position() -> ReplicatorPosition {
 }
 
 /// A feed whose replicator has sent this position.
-fn connected(position: ReplicatorPosition) -> NodeToReplicatorSender {
-    let mut feed = NodeToReplicatorSender::new(cluster(1));
+fn connected(position: ReplicatorPosition) -> ReplicatorFeed {
+    let mut feed = ReplicatorFeed::new(cluster(1));
     feed.opened();
     feed.position(position, position.cap.is_none());
     feed
@@ -122,7 +122,7 @@ fn started(
     position: ReplicatorPosition,
     log: &ReplicaLog,
     committed: OperationIndex,
-) -> (NodeToReplicatorSender, Vec<ReplicatorSenderEffect>) {
+) -> (ReplicatorFeed, Vec<FeedStep>) {
     let mut feed = connected(position);
     let steps = feed.poll(view(log, committed));
     (feed, steps)

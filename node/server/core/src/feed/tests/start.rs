@@ -13,7 +13,7 @@ use crate::api::{
     ExecutorSnapshotDescriptor, OperationPosition, ReplicatorPosition, ReplicatorStartAction,
     ReplicatorStreamCloseReason, ToReplicator,
 };
-use crate::feed::{ReplicatorSenderContext, ReplicatorSenderEffect};
+use crate::feed::{FeedStep, FeedView};
 use crate::snapshot::{SnapshotContentsInfo, SnapshotOrigin};
 
 /// The contents of a snapshot up to this operation.
@@ -29,8 +29,8 @@ fn contents(log: &ReplicaLog, index: u64) -> SnapshotContentsInfo {
 }
 
 /// All operations are committed, and there is a snapshot up to this operation.
-fn view_with_snapshot(log: &ReplicaLog, index: u64) -> ReplicatorSenderContext<'_> {
-    ReplicatorSenderContext {
+fn view_with_snapshot(log: &ReplicaLog, index: u64) -> FeedView<'_> {
+    FeedView {
         snapshot: Some((
             log.log_index_of(OperationIndex(index)).unwrap(),
             contents(log, index),
@@ -39,9 +39,9 @@ fn view_with_snapshot(log: &ReplicaLog, index: u64) -> ReplicatorSenderContext<'
     }
 }
 
-fn start_action(steps: &[ReplicatorSenderEffect]) -> Option<ReplicatorStartAction> {
+fn start_action(steps: &[FeedStep]) -> Option<ReplicatorStartAction> {
     steps.iter().find_map(|step| match step {
-        ReplicatorSenderEffect::Send(ToReplicator::Start { action, .. }) => Some(*action),
+        FeedStep::Send(ToReplicator::Start { action, .. }) => Some(*action),
         _ => None,
     })
 }
@@ -81,7 +81,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
     ];
     for (name, position, action) in cases {
         let (_, steps) = started(position, &log, OperationIndex(5));
-        let start = ReplicatorSenderEffect::Send(ToReplicator::Start {
+        let start = FeedStep::Send(ToReplicator::Start {
             action,
             commit: OperationIndex(5),
             attributes_from: OperationIndex(0),
@@ -119,7 +119,7 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
 
     let (_, steps) = started(lost, &log, OperationIndex(5));
     assert!(
-        matches!(&steps[..], [ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Close { why })] if why.contains("member replace")),
+        matches!(&steps[..], [FeedStep::End(ReplicatorStreamCloseReason::Close { why })] if why.contains("member replace")),
         "without a snapshot: {steps:?}"
     );
 }
@@ -169,16 +169,16 @@ fn entries_read_for_comparison_are_not_fed() {
     let mut fed = Vec::new();
     while let Some(step) = steps.pop() {
         match step {
-            ReplicatorSenderEffect::Read { first, last, .. } => {
+            FeedStep::Read { first, last, .. } => {
                 assert!(steps.is_empty());
                 feed.entries_read(whole.entries(first, last, 1 << 20).unwrap());
                 steps = feed.poll(view(&evicted, OperationIndex(5)));
                 steps.reverse();
             }
-            ReplicatorSenderEffect::Send(ToReplicator::Feed(operations)) => {
+            FeedStep::Send(ToReplicator::Feed(operations)) => {
                 fed.extend(operations.unpack().iter().map(|operation| operation.index));
             }
-            ReplicatorSenderEffect::Send(ToReplicator::Start { action, .. }) => {
+            FeedStep::Send(ToReplicator::Start { action, .. }) => {
                 assert_eq!(action, ReplicatorStartAction::ResumeFrom(OperationIndex(4)));
             }
             other => panic!("{other:?}"),
@@ -204,7 +204,7 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
         ),
     ] {
         let (_, steps) = started(position, &log, OperationIndex(5));
-        let [ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Close { why })] = &steps[..] else {
+        let [FeedStep::End(ReplicatorStreamCloseReason::Close { why })] = &steps[..] else {
             panic!("{name}: {steps:?}");
         };
         for part in parts {
@@ -224,7 +224,7 @@ fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
     let action = ReplicatorStartAction::WaitUntil(OperationIndex(3));
     assert_eq!(
         steps,
-        [ReplicatorSenderEffect::Send(ToReplicator::Start {
+        [FeedStep::Send(ToReplicator::Start {
             action,
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
@@ -248,7 +248,7 @@ fn position_is_compared_after_it_has_left_memory() {
     }
     let (mut feed, mut steps) = started(position(commit), &log, OperationIndex(5));
     for _ in 0..4 {
-        if let [ReplicatorSenderEffect::Read { first, last, .. }] = steps[..] {
+        if let [FeedStep::Read { first, last, .. }] = steps[..] {
             let read = entries
                 .iter()
                 .filter(|entry| (first..=last).contains(&entry.log_index));
@@ -257,7 +257,7 @@ fn position_is_compared_after_it_has_left_memory() {
         }
     }
     let action = ReplicatorStartAction::ResumeFrom(OperationIndex(3));
-    let start = ReplicatorSenderEffect::Send(ToReplicator::Start {
+    let start = FeedStep::Send(ToReplicator::Start {
         action,
         commit: OperationIndex(5),
         attributes_from: OperationIndex(0),

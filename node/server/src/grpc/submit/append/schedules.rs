@@ -1,15 +1,13 @@
 //! The further steps of a request that sets or cancels schedules: the check of the members' settings before it is proposed, and the fields
 //! `due_time_micros` and `cancelled` after the commit.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_core::{FeatureObstacle, NodeCoreStatus, NodeInput, Proposal};
 use raftlog_proto::{error, reason, v1};
 use raftlog_replicate_log::history_requests::{SCHEDULE_OUTCOMES_MAX, ScheduleOutcomesRequest};
 use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, SCHEDULES_SUPPORTED, ScheduleTime, ScheduleUse};
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::checks::SubmissionValidator;
@@ -17,15 +15,11 @@ use super::fail;
 use crate::grpc::limits::{MemoryReservation, RequestMemoryLimits};
 use crate::grpc::operations::OperationsService;
 use crate::handle::NodeCoreHandle;
-use crate::replicator::member_history::HistoryRequestRouter;
 
 /// A request waits this long for a replicator that is about to report its settings, as in a new cluster.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A request waits this long for outcomes from the replicator. A limit is needed because its other submissions wait too.
 const OUTCOMES_WAIT_MAX: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// This many requests ask the replicator at a time.
-const REPLICATOR_CALLS_MAX: usize = 16;
 
 pub(super) fn has_schedule(submission: &v1::AppendSubmission) -> bool {
     let mut operations = submission.operations.iter();
@@ -244,32 +238,6 @@ fn obstacle_error(status: &NodeCoreStatus) -> Option<Status> {
 fn expects_report(status: &NodeCoreStatus) -> bool {
     matches!(status.schedule_obstacle, Some(FeatureObstacle::NotReported(_)))
         && (status.replicator.connected || status.lacks_served_level)
-}
-
-/// Asks this node's replicator for the outcomes of committed settings and cancellations.
-pub(crate) struct ScheduleOutcomeReader {
-    history: Arc<HistoryRequestRouter>,
-    calls: Semaphore,
-}
-
-impl ScheduleOutcomeReader {
-    pub(crate) fn new(history: Arc<HistoryRequestRouter>) -> Self {
-        Self {
-            history,
-            calls: Semaphore::new(REPLICATOR_CALLS_MAX),
-        }
-    }
-
-    /// The caller limits the time.
-    async fn read(&self, request: ScheduleOutcomesRequest) -> Vec<v1::ScheduleOperationOutcome> {
-        let _slot = self.calls.acquire().await;
-        loop {
-            if let Ok(outcomes) = self.history.call_own_replicator(&request).await {
-                return outcomes;
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-    }
 }
 
 #[cfg(test)]

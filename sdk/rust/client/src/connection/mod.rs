@@ -1,5 +1,7 @@
 //! An open connection with the identity of the client.
 
+pub(crate) mod loads;
+
 use std::{
     sync::Arc,
     task::{Context, Poll},
@@ -20,9 +22,9 @@ use crate::{
         ActivityTrackedResponseBody, ActivityTrackedResponseFuture, ConnectionActivity,
         InFlightRequestBytesGuard,
     },
-    loads::SubjectReadBatcher,
     security::CallCredentials,
 };
+use loads::SubjectReadBatcher;
 
 /// An open connection. Its calls carry the token of the client, and the trace context of their task.
 #[derive(Clone, Debug)]

@@ -47,7 +47,7 @@ impl ExpiryProgress {
     }
 
     /// Takes the maximum for each prefix. A new prefix that does not fit into the state gets no cutoff.
-    pub(in crate::log) fn raise(&mut self, cutoffs: &ExpiryCutoffs) {
+    pub(super) fn raise(&mut self, cutoffs: &ExpiryCutoffs) {
         let own = Arc::make_mut(&mut self.cutoffs);
         let mut bytes: usize = own
             .iter()
@@ -72,7 +72,7 @@ impl ExpiryProgress {
     }
 
     /// The number of prefixes. Then for each: its length and text, its cutoff, the end of its pass, and its freed bytes. All are varints.
-    pub(in crate::log) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
         encode_varint(self.cutoffs.len() as u64, out);
         for (prefix, cutoff) in self.cutoffs.iter() {
             put_bytes(prefix.as_bytes(), out);
@@ -82,7 +82,7 @@ impl ExpiryProgress {
         }
     }
 
-    pub(in crate::log) fn decode(from: &mut Bytes) -> Option<Self> {
+    pub(super) fn decode(from: &mut Bytes) -> Option<Self> {
         let mut progress = Self::default();
         let mut cutoffs = ExpiryCutoffs::new();
         for _ in 0..get_number(from).ok()? {

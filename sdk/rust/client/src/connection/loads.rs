@@ -15,8 +15,8 @@ use raftlog_proto::{
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tonic::{Code, Status};
 
+use super::GrpcConnection;
 use crate::{
-    connection::GrpcConnection,
     error::{is_transient, reason_of},
     security::CallCredentials,
 };
