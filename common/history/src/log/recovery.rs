@@ -36,6 +36,7 @@ struct LogRecoveryState {
     positions: VecDeque<TimedPosition>,
     /// The first record, until the position before it is known.
     unverified_first: Option<LogOperation>,
+    has_records: bool,
     /// The erasures, cutoffs and schedules that no state has shown to be committed yet.
     undecided: VecDeque<LogOperation>,
     erasures: Vec<(OperationIndex, ErasureSelection)>,
@@ -115,7 +116,7 @@ pub(super) fn read(
     let chunks = ChunkStore::open(disk, owner, &state)?;
     let mut log = ReplicatorLog::recovered(config.clone(), wal, chunks, state.clone(), volume_bytes);
     log.schedules = recovering.schedules.unwrap_or_default();
-    log.recover_erasures(recovering.erasures);
+    log.recover_erasures(recovering.erasures, recovering.has_records);
     log.recover_cutoffs(&recovering.expiry_records);
     Ok((NodePairing::new(identity), log, state))
 }
@@ -169,6 +170,7 @@ impl LogRecoveryState {
     }
 
     fn record(&mut self, operation: &LogOperation) -> anyhow::Result<()> {
+        self.has_records = true;
         let previous = match self.positions.back() {
             Some(last) => Some(*last),
             None => self.position_before(operation.first_index()),

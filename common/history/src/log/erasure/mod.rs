@@ -89,7 +89,12 @@ impl LogErasureState {
 
 impl ReplicatorLog {
     /// Takes the erasures that a start has found in the segments. They have waited for an unknown time, so their pass is due.
-    pub(super) fn recover_erasures(&mut self, in_segments: Vec<(OperationIndex, ErasureSelection)>) {
+    /// `has_records` also counts operations that were cut off, because their bytes stay in the segments.
+    pub(super) fn recover_erasures(
+        &mut self,
+        in_segments: Vec<(OperationIndex, ErasureSelection)>,
+        has_records: bool,
+    ) {
         plant!(ErasureForgottenAtStart, let in_segments = Vec::new());
         if let Some(sealed) = self.sealed {
             self.erasures.last = sealed.last_erasure;
@@ -103,7 +108,7 @@ impl ReplicatorLog {
             .pending
             .forget_through(sealed.max(self.erasures.erased_through));
         self.erasures.wanted_through = self.erasures.last;
-        if self.commit().index == OperationIndex(0) {
+        if self.commit().index == OperationIndex(0) && !has_records {
             self.erasures.applied_on_arrival = OperationIndex::MAX;
         }
     }

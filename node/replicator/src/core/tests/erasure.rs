@@ -2,6 +2,7 @@
 
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::lineage::id_after_erasure;
+use raftlog_replicate_log::CopiedOperations;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_storage::{DataFileName, DiskIoOp};
 
@@ -9,10 +10,11 @@ use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
 use crate::core::{
     LogOperation, RecoverySourceCluster, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
+    ToReplicator,
 };
 
-/// Commits an erasure of the operation with this index, and turns that into a tombstone in `log`.
-pub(super) fn erase(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, index: u64) {
+/// Appends an erasure of the operation with this index, and turns that into a tombstone.
+fn append_erasure(log: &mut Vec<LogOperation>, index: u64) {
     let last = log.last().unwrap().position();
     let erasure = ErasureSelection {
         indexes: [index].into(),
@@ -25,11 +27,17 @@ pub(super) fn erase(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>
     let attributes = operation.attributes.as_mut().unwrap();
     attributes.envelope = envelope;
     attributes.hash = attributes.expected_hash(last.attributes_hash);
-    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(last.index + 1), 0);
-    fixture.feed(stream, std::slice::from_ref(&operation));
-    fixture.settle();
     log[usize::try_from(index - 1).unwrap()].erase();
     log.push(operation);
+}
+
+/// Commits an erasure of the operation with this index, and turns that into a tombstone in `log`.
+pub(super) fn erase(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, index: u64) {
+    append_erasure(log, index);
+    let erasure = log.last().unwrap();
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(erasure.index), 0);
+    fixture.feed(stream, std::slice::from_ref(erasure));
+    fixture.settle();
 }
 
 /// Runs a pass, and returns the chunks that it replaces.
@@ -64,6 +72,26 @@ fn one_pass_writes_each_affected_chunk_once_and_none_that_obeys() {
     fixture.restart_after_power_failure();
     assert_eq!(fixture.core.erasure().erased_through, OperationIndex(34));
     assert_readable(&mut fixture, &log);
+}
+
+#[test]
+fn a_copy_of_an_erased_history_needs_a_pass_only_if_a_segment_has_operations_that_were_cut_off() {
+    for (cut_off, pending) in [(0, 0), (3, 1)] {
+        let mut log = events("order", 3);
+        let mut fixture = ReplicatorFixture::new();
+        if cut_off > 0 {
+            fixture.restart_with_uncommitted(&log[..cut_off]);
+        }
+        append_erasure(&mut log, 2);
+        let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 4);
+        let mut copied = CopiedOperations::new(&log, OperationIndex(4));
+        copied.is_audited = true;
+        let message = ToReplicator::Copied(copied);
+        fixture.handle(ReplicatorCoreEvent::Received { stream, message });
+        fixture.settle();
+        assert_eq!(fixture.core.erasure().last, OperationIndex(4));
+        assert_eq!(fixture.core.erasure().pending, pending);
+    }
 }
 
 #[test]
