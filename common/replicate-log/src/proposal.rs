@@ -11,8 +11,9 @@
 //! | outputs | [`ToReplicator::OutputsWanted`](crate::ToReplicator::OutputsWanted) | the log has exactly [`after`](StateMachineOutputBatch::after) outputs |
 //! | parked set | [`ToReplicator::Parking`](crate::ToReplicator::Parking) | the replicator's progress names this proposal |
 //!
-//! The node holds a proposal until it may be appended, so no proposer retries. Firings are the exception: they are outdated by then, and
-//! so are rejected at once. There is no answer after the end of the epoch, and none to a held proposal that the next one replaces.
+//! The node holds a proposal until it may be appended, so no proposer retries. Firings, and cutoffs while expiry has an obstacle, would be
+//! outdated by then, and so are rejected at once. There is no answer after the end of the epoch, and none to a held proposal that the next
+//! one replaces.
 //!
 //! Execution marks and ticks need no proposal. They follow from the [progress](crate::ReplicatorProgress), so ticks go on while the
 //! replicator is away.

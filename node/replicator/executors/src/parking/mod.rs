@@ -176,8 +176,8 @@ impl ParkedOperationsCore {
             let passed = if on_leader { through } else { state.executed.index };
             Arc::make_mut(&mut settled).forget_through(passed.min(OperationIndex(last_below)));
         }
-        // `attributes_from` does not prove feature level 3, because the entry that raises the level may still be truncated. If nothing here
-        // proves it, the node's messages will.
+        // `attributes_from` does not prove feature level 3, because an earlier release has stored it before the raise was committed. If
+        // nothing here proves it, the node's messages will.
         let has_level_3 = state.commit.attributes_hash != 0 || settled.parked_count() > 0;
         let mut parking = Self {
             config: config.clone(),

@@ -140,10 +140,9 @@ impl ConsumerEpochs {
 
     /// Whether a checkpoint waits to be appended. No `$expire` operation can pass it.
     pub(super) fn holds_checkpoint(&self, proposals: &OpenProposals) -> bool {
-        matches!(
-            proposals.held(Proposer::Consumers, self.number),
-            Some(ProposedChange::Checkpoint(_))
-        )
+        let held = proposals.held(Proposer::Consumers, self.number);
+        matches!(self.state, ConsumerEpochState::Active(_))
+            && matches!(held, Some(ProposedChange::Checkpoint(_)))
     }
 
     pub(super) fn expiry_reviews(&self) -> Option<&ExpiryReviewExchange> {

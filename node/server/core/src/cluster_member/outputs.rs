@@ -44,6 +44,12 @@ impl OutputFetcher {
         self.requested = None;
     }
 
+    /// Has the request repeated once outputs are wanted again.
+    pub(super) fn forget_request(&mut self) {
+        self.requested = None;
+        self.retry = None;
+    }
+
     /// Whether this leader waits for its state machine to emit outputs.
     pub(super) fn is_requesting(&self) -> bool {
         self.requested.is_some()
@@ -63,9 +69,7 @@ impl OutputFetcher {
         outputs: &mut Vec<NodeOutput>,
     ) {
         let Some(after) = wanted_after(now, health, raft) else {
-            self.requested = None;
-            self.retry = None;
-            return;
+            return self.forget_request();
         };
         self.inherited.take_if(|(term, _)| *term != raft.term());
         let (_, inherited) = *self

@@ -96,9 +96,16 @@ impl JoinedNodeCore {
         proposal: ReplicatorProposal,
     ) -> anyhow::Result<()> {
         let id = proposal.id();
-        let Some(epoch) = self.epoch_of(now, id.proposer).filter(|epoch| id.epoch >= *epoch) else {
+        let Some(epoch) = self.epoch_of(now, id.proposer) else {
+            if id.proposer == Proposer::StateMachine {
+                // Its epoch is the term, and may go on before the next poll has noticed the pause.
+                self.replicator.output_fetcher.forget_request();
+            }
             return Ok(());
         };
+        if id.epoch < epoch {
+            return Ok(());
+        }
         ensure!(
             id.epoch == epoch,
             "the replicator proposes a change in epoch {}, which has not begun",
