@@ -33,10 +33,13 @@ impl From<&ExecutorStatus> for ExecutorJson {
     }
 }
 
+/// A failure of an executor.
 #[derive(Debug, Serialize)]
-struct FailedAttemptsJson {
+pub struct FailedAttemptsJson {
+    /// The operation that failed; 0 where no single operation did.
     index: u64,
     message: String,
+    /// Consecutive failed attempts.
     attempts: u64,
 }
 
@@ -50,8 +53,9 @@ impl From<&ExecutorFailure> for FailedAttemptsJson {
     }
 }
 
+/// The snapshot that an executor is restoring.
 #[derive(Debug, Serialize)]
-struct RestoreProgressJson {
+pub struct RestoreProgressJson {
     index: u64,
     received_bytes: u64,
     total_bytes: u64,

@@ -7,6 +7,7 @@ mod executor;
 mod node;
 mod storage;
 
+pub use executor::{FailedAttemptsJson, RestoreProgressJson};
 pub use node::{FeatureLevelWaitJson, NodeStatusJson, role};
 
 /// 0 and the empty text stand for an unknown value.

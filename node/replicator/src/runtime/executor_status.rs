@@ -1,6 +1,7 @@
 //! The status of the executor, for `/status` and `/readyz`. A failing or slow executor never makes the
 //! replicator unready.
 
+use raftlog_health::status_json::{FailedAttemptsJson, RestoreProgressJson};
 use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus};
 use serde::Serialize;
 
@@ -14,49 +15,24 @@ pub(super) struct ExecutorStatusJson {
     /// Whether execution has stopped until this process is restarted.
     stopped: bool,
     /// The current failure; `null` if there is none.
-    failure: Option<ExecutorFailureJson>,
+    failure: Option<FailedAttemptsJson>,
     /// Why the state cannot be copied for a snapshot; `null` while it can.
-    snapshot_failure: Option<ExecutorFailureJson>,
+    snapshot_failure: Option<FailedAttemptsJson>,
     /// The snapshot that is being restored; `null` if there is none.
-    restore: Option<SnapshotRestoreStatusJson>,
+    restore: Option<RestoreProgressJson>,
     /// Operations that were skipped and recorded as dead letters since this process started.
     skipped_operations: u64,
 }
 
-#[derive(Debug, Serialize)]
-struct ExecutorFailureJson {
-    /// The operation that failed; 0 where no single operation did.
-    index: u64,
-    message: String,
-    /// Consecutive failed attempts.
-    attempts: u64,
-}
-
-#[derive(Debug, Serialize)]
-struct SnapshotRestoreStatusJson {
-    index: u64,
-    received_bytes: u64,
-    total_bytes: u64,
-}
-
 impl From<ExecutorStatus> for ExecutorStatusJson {
     fn from(status: ExecutorStatus) -> Self {
-        let failure = |failure: ExecutorFailure| ExecutorFailureJson {
-            index: failure.index,
-            message: failure.message,
-            attempts: failure.attempts,
-        };
         Self {
             kind: status.kind,
             connected: status.connected,
             stopped: status.stopped,
-            failure: status.failure.map(failure),
-            snapshot_failure: status.snapshot_failure.map(failure),
-            restore: status.restore.map(|restore| SnapshotRestoreStatusJson {
-                index: restore.index,
-                received_bytes: restore.received_bytes,
-                total_bytes: restore.total_bytes,
-            }),
+            failure: status.failure.as_ref().map(Into::into),
+            snapshot_failure: status.snapshot_failure.as_ref().map(Into::into),
+            restore: status.restore.map(Into::into),
             skipped_operations: status.skipped_operations,
         }
     }
