@@ -370,7 +370,7 @@ mod tests {
         assert!(
             table
                 .lines()
-                .any(|line| line.starts_with("replicator: cut") && line.ends_with("never"))
+                .any(|line| line.starts_with("replicator: resumed") && line.ends_with("never"))
         );
     }
 }

@@ -303,28 +303,30 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
     log.submit(&envelope, &data);
     log.submit(&envelope, &data);
     let mut pod = StateMachineFixture::start();
+    pod.machine.state().fails_at = Some(11);
     let (mut node, _) = pod.node(0).await;
-    feed(&node, &log, 1, 10).await;
-    node.progress(|progress| progress.durable_executed_index == 10)
-        .await;
+    feed(&node, &log, 1, 1_025).await;
+    node.executor(|status| status.failure.is_some()).await;
+    assert_eq!(pod.machine.state().index, 10);
 
     // After a restart, the replicator learns only the applied index, which is inside a submission.
     pod.program.take().unwrap().kill();
     pod.start_replicator();
-    let (mut node, _) = pod.node(10).await;
-    node.executor(|status| status.connected).await;
+    let (mut node, held) = pod.node(1_025).await;
+    node.executor(|status| status.failure.is_some()).await;
     node.send(Message::TakeSnapshot(TakeSnapshot { id: 1 })).await;
     // The response shows that the replicator has taken the request.
-    assert_eq!(node.query(1, "count").await.result, "10");
-    feed(&node, &log, 11, 2_048).await;
+    node.query(1, "count").await;
+    feed(&node, &log, held + 1, 2_049).await;
+    pod.machine.state().fails_at = None;
     let (of, _) = snapshot(&mut node, 1).await;
     let place = of.place.unwrap();
     assert_eq!(
         (place.index, place.attributes_hash),
         (1_025, log.0[1_024].attributes_hash)
     );
-    if node.durable_executed_index < 2_048 {
-        node.progress(|progress| progress.durable_executed_index == 2_048)
+    if node.durable_executed_index < 2_049 {
+        node.progress(|progress| progress.durable_executed_index == 2_049)
             .await;
     }
 
@@ -337,15 +339,11 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
     let hashes = client.hash_operations(request).await.unwrap().into_inner().hashes;
     let rest = envelope.untraced();
     let untraced: SubmissionContentHash = data.iter().map(|data| (rest.as_bytes(), &data[..])).collect();
-    assert_eq!(
-        hashes,
-        [(2, untraced.get())].into(),
-        "the second submission is incomplete"
-    );
+    assert_eq!(hashes, [(2, untraced.get()), (1_026, untraced.get())].into());
 
     let state = pod.machine.state();
     assert!(state.message_bytes_max <= 1 << 20, "{}", state.message_bytes_max);
-    assert_eq!(state.timed.len(), 2_047);
+    assert_eq!(state.timed.len(), 2_048);
     for applied in &state.timed {
         let expected = AppliedOperation {
             index: applied.index,
@@ -359,7 +357,7 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
             .into(),
             time_micros: 77,
             submitter: "cn:billing".to_owned(),
-            submission_continues: applied.index != 1_025,
+            submission_continues: ![1_025, 2_049].contains(&applied.index),
             derived_id: String::new(),
         };
         assert_eq!(*applied, expected);

@@ -397,7 +397,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
         })
     };
     let cases: [(&str, ReplicatorStartAction, TestSnapshotChunks); 13] = [
-        ("it is committed", at(OperationIndex(3)), &[]),
+        ("it is committed", at(OperationIndex(5)), &[]),
         ("it is below", at(OperationIndex(0)), &[]),
         ("it is too large", size(3), &[(0, STATE)]),
         ("it is far too large", size(u64::MAX), &[(0, STATE)]),
@@ -430,7 +430,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
         fixture.settle();
         assert_eq!(
             (indexes(&fixture), fatal(&fixture.other_effects)),
-            ((5, 3, 3, 3), None),
+            ((5, 5, 5, 5), None),
             "{name}"
         );
         fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(6)), 3);

@@ -143,7 +143,11 @@ fn a_mark_inside_a_submission_is_rounded_down() {
 fn a_base_inside_a_submission_is_no_position_for_a_snapshot() {
     // A segment holds 34 of these operations.
     let ours = submissions(&[16, 16, 16, 2], 60_000);
-    let (mut fixture, stream) = fed(config(ExecutorKind::Log, 0), &ours);
+    let (mut fixture, stream) = fed(config(ExecutorKind::Log, 0), &[]);
+    for operation in ours.chunks(1) {
+        fixture.feed(stream, operation);
+        write(&mut fixture);
+    }
     execute_through(&mut fixture, 40);
     let index = OperationIndex(48);
     send_from_node(&mut fixture, stream, ToReplicator::SnapshotKept { index });
