@@ -174,9 +174,9 @@ fn pool_and_rounds_of_checkpoints_keep_their_rules_under_faults() {
 /// copy the seeds that the test prints with `--nocapture`.
 #[test]
 fn consumers_keep_their_rules_in_clusters_with_faults() {
-    const FIRST_SEEDS: &[u64] = &[270, 276, 354, 366];
+    const FIRST_SEEDS: &[u64] = &[666, 678, 684, 708];
     let options = |seed| SimOptions::draw(seed).with_consumers();
-    let mut candidates = FIRST_SEEDS.iter().copied().chain(0..600).filter_map(options);
+    let mut candidates = FIRST_SEEDS.iter().copied().chain(0..3_000).filter_map(options);
     let mut runs = BTreeMap::new();
     while let unseen @ [_, ..] = &unseen_in(&runs)[..] {
         let options = candidates
