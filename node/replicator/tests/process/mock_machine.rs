@@ -157,7 +157,9 @@ impl StateMachine for MockStateMachine {
                         message: Some(message),
                     })
                 };
-                if responses.send(message_of(message)).await.is_err() {
+                // Later requests may be under way, and must not be applied after a failure.
+                let has_failed = matches!(message, apply_response::Message::Failed(_));
+                if responses.send(message_of(message)).await.is_err() || has_failed {
                     return;
                 }
                 match requests.message().await {
