@@ -90,6 +90,13 @@ fn delivery_keeps_its_rules_under_faults() {
     }
 }
 
+/// The node's cache is so small that a firing leaves it as soon as it is on disk.
+#[test]
+fn firings_of_a_recovered_member_are_checked_without_a_cache() {
+    let options = SimOptions::draw(203_241_784).with_schedules();
+    run(&options.expect("the seed has schedules"));
+}
+
 /// A round stores a wider filter, and only then the redelivery of a subject that it has added.
 #[test]
 fn a_round_may_end_between_a_wider_filter_and_a_redelivery() {

@@ -287,9 +287,19 @@ impl SimRecoveredMember {
     }
 
     pub(super) fn run_round(&mut self) -> anyhow::Result<()> {
+        let outputs = self.begin_round();
+        self.finish_round(outputs)
+    }
+
+    /// Lets the node decide. Its new entries are not on disk yet, and so still in memory.
+    pub(super) fn begin_round(&mut self) -> Vec<NodeOutput> {
         self.now = self.now + ROUND;
         self.node.handle(self.now, NodeInput::Tick);
-        self.handle_outputs()?;
+        self.node.outputs(self.now)
+    }
+
+    pub(super) fn finish_round(&mut self, outputs: Vec<NodeOutput>) -> anyhow::Result<()> {
+        self.handle_outputs(outputs)?;
         self.handle_effects()
     }
 
@@ -314,9 +324,9 @@ impl SimRecoveredMember {
         });
     }
 
-    fn handle_outputs(&mut self) -> anyhow::Result<()> {
+    fn handle_outputs(&mut self, outputs: Vec<NodeOutput>) -> anyhow::Result<()> {
         let stream = self.stream;
-        for output in self.node.outputs(self.now) {
+        for output in outputs {
             match output {
                 NodeOutput::Disk(id, op) => self
                     .node

@@ -82,7 +82,7 @@ impl SimRecoveredMember {
             + 1;
         let event = ReplicatorStreamEvent::Received(FromReplicator::Proposal(batch));
         self.node.handle(self.now, NodeInput::Replicator(event));
-        self.run_round()?;
+        let outputs = self.begin_round();
         let log = self.node.raft().context("the node is no member")?.log();
         let mut operations = Vec::new();
         for index in first.through(log.last().index) {
@@ -91,6 +91,7 @@ impl SimRecoveredMember {
                 &log.entry(index).expect("a new entry is in memory").operations(),
             );
         }
+        self.finish_round(outputs)?;
         Ok(operations)
     }
 }
