@@ -207,7 +207,7 @@ impl ReplicatorFuzzHarness {
         if data.is_empty() {
             return None;
         }
-        let last = self.core.position().last;
+        let last = self.core.position().commit;
         let index = last.index.saturating_add(1);
         let term = last.term.max(Term(1));
         let operation = LogOperation {
