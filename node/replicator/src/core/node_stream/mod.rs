@@ -51,13 +51,7 @@ struct NodeStream {
     id: ReplicatorStreamId,
     cluster: ClusterId,
     member: MemberId,
-    /// Operations may follow. False until the node has sent `Start`, and from the announcement of a snapshot until that has replaced
-    /// the log.
-    is_started: bool,
-    /// Empty unless `is_started`.
-    partial: PartialSubmission,
-    /// The snapshot that the node is sending. Absent if `is_started`.
-    incoming: Option<IncomingSnapshot>,
+    expected: ExpectedMessages,
     /// The log is to begin after this position, as soon as the executor has finished its operations.
     later_beginning: Option<OperationPosition>,
     /// The snapshot that is being written to disk came on this stream.
@@ -68,14 +62,39 @@ struct NodeStream {
     reported: Option<ReplicatorProgress>,
 }
 
+/// What the node may send on its stream.
+#[derive(Debug)]
+enum ExpectedMessages {
+    /// The node has not sent `Start` yet, or a snapshot or a later beginning has yet to replace the log.
+    Nothing,
+    /// The chunks of this snapshot.
+    Snapshot(IncomingSnapshot),
+    /// The operations that continue the log, and these.
+    Operations(PartialSubmission),
+}
+
+impl NodeStream {
+    fn is_started(&self) -> bool {
+        matches!(self.expected, ExpectedMessages::Operations(_))
+    }
+
+    fn take_incoming(&mut self, is_wanted: impl Fn(&IncomingSnapshot) -> bool) -> Option<IncomingSnapshot> {
+        match std::mem::replace(&mut self.expected, ExpectedMessages::Nothing) {
+            ExpectedMessages::Snapshot(incoming) if is_wanted(&incoming) => Some(incoming),
+            unchanged => {
+                self.expected = unchanged;
+                None
+            }
+        }
+    }
+}
+
 impl NodeLink {
     pub(super) fn assert_invariants(&self, log: &ReplicatorLog) {
-        if let Some(stream) = self.stream.as_ref().filter(|stream| stream.is_started) {
-            assert!(
-                stream.incoming.is_none() && !log.is_installing(),
-                "no operations are taken while a snapshot is restored"
-            );
-        }
+        assert!(
+            self.started().is_none() || !log.is_installing(),
+            "no operations are taken while a snapshot is restored"
+        );
     }
 
     pub(super) fn stream(&self) -> Option<ReplicatorStreamId> {
@@ -86,12 +105,15 @@ impl NodeLink {
     pub(super) fn started(&self) -> Option<ReplicatorStreamId> {
         self.stream
             .as_ref()
-            .filter(|stream| stream.is_started)
+            .filter(|stream| stream.is_started())
             .map(|stream| stream.id)
     }
 
     pub(super) fn partial_submission(&self) -> Option<&PartialSubmission> {
-        self.stream.as_ref().map(|stream| &stream.partial)
+        match &self.stream.as_ref()?.expected {
+            ExpectedMessages::Operations(partial) => Some(partial),
+            _ => None,
+        }
     }
 
     /// The cluster and member ID of the connected node.
@@ -112,7 +134,10 @@ impl NodeLink {
     }
 
     pub(super) fn incoming(&self) -> Option<&IncomingSnapshot> {
-        self.stream.as_ref()?.incoming.as_ref()
+        match &self.stream.as_ref()?.expected {
+            ExpectedMessages::Snapshot(incoming) => Some(incoming),
+            _ => None,
+        }
     }
 
     /// The position after which the log is to begin, until it is being written.
@@ -140,9 +165,7 @@ impl NodeLink {
             id,
             cluster: hello.cluster_id,
             member: hello.member_id,
-            is_started: false,
-            partial: PartialSubmission::default(),
-            incoming: None,
+            expected: ExpectedMessages::Nothing,
             later_beginning: None,
             installing: false,
             snapshot_request: None,
@@ -152,8 +175,8 @@ impl NodeLink {
 
     /// Drops the stream, and aborts a restore that depends on it.
     pub(super) fn close(&mut self, effects: &mut Vec<ReplicatorCoreEffect>) {
-        let incoming = self.stream.take().and_then(|stream| stream.incoming);
-        let unfinished = incoming.filter(|incoming| !incoming.is_complete());
+        let stream = self.stream.take();
+        let unfinished = stream.and_then(|mut stream| stream.take_incoming(|it| !it.is_complete()));
         let restore = unfinished.and_then(|incoming| incoming.restore());
         effects.extend(
             restore
@@ -185,15 +208,14 @@ impl NodeLink {
         log: &ReplicatorLog,
     ) -> Result<(), FeedRejection> {
         if let Some(stream) = &mut self.stream {
-            let outcome = feed::reconcile(log, config, action, needs_state)?;
-            stream.is_started = false;
-            stream.partial = PartialSubmission::default();
-            stream.incoming = None;
-            match outcome {
-                StartOutcome::Operations => stream.is_started = true,
-                StartOutcome::LaterBeginning(position) => stream.later_beginning = Some(position),
-                StartOutcome::Snapshot(incoming) => stream.incoming = Some(incoming),
-            }
+            stream.expected = match feed::reconcile(log, config, action, needs_state)? {
+                StartOutcome::Operations => ExpectedMessages::Operations(PartialSubmission::default()),
+                StartOutcome::Snapshot(incoming) => ExpectedMessages::Snapshot(incoming),
+                StartOutcome::LaterBeginning(position) => {
+                    stream.later_beginning = Some(position);
+                    ExpectedMessages::Nothing
+                }
+            };
             self.ready_at.get_or_insert(commit);
         }
         Ok(())
@@ -209,7 +231,8 @@ impl NodeLink {
         log: &ReplicatorLog,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) -> Result<Vec<LogOperation>, FeedRejection> {
-        let Some(stream) = self.stream.as_mut().filter(|stream| stream.is_started) else {
+        let Some(ExpectedMessages::Operations(partial)) = self.stream.as_mut().map(|it| &mut it.expected)
+        else {
             return Err(FeedRejection::Protocol(anyhow!(
                 "it sent operations before the start message"
             )));
@@ -219,13 +242,12 @@ impl NodeLink {
                 ReplicatorProgressMessage::Replicated { from: node },
             ));
         }
-        let mut previous = stream.partial.last().map_or(log.end(), TimedPosition::of);
+        let mut previous = partial.last().map_or(log.end(), TimedPosition::of);
         for operation in &operations {
             feed::check_operation(operation, previous, log.commit().index, node)?;
             previous = TimedPosition::of(operation);
         }
-        stream
-            .partial
+        partial
             .continue_with(operations, more_follow)
             .map_err(FeedRejection::Protocol)
     }
@@ -237,7 +259,7 @@ impl NodeLink {
     /// Sends the progress, if it has changed.
     pub(super) fn report(&mut self, progress: ReplicatorProgress, effects: &mut Vec<ReplicatorCoreEffect>) {
         if let Some(stream) = &mut self.stream
-            && stream.is_started
+            && stream.is_started()
             && stream.reported.replace(progress) != Some(progress)
         {
             effects.push(ReplicatorCoreEffect::Progress(stream.id, progress));
@@ -258,7 +280,7 @@ impl NodeLink {
         take: impl FnOnce(&mut Vec<ReplicatorCoreEffect>) -> Option<(OperationPosition, ExecutorSnapshotState)>,
     ) {
         if let Some(stream) = &mut self.stream
-            && stream.is_started
+            && stream.is_started()
             && let Some(id) = stream.snapshot_request
             && let Some((position, state)) = take(effects)
         {
@@ -271,7 +293,10 @@ impl NodeLink {
     }
 
     fn incoming_mut(&mut self) -> Option<&mut IncomingSnapshot> {
-        self.stream.as_mut()?.incoming.as_mut()
+        match &mut self.stream.as_mut()?.expected {
+            ExpectedMessages::Snapshot(incoming) => Some(incoming),
+            _ => None,
+        }
     }
 
     /// Takes a chunk of a snapshot, for an executor that has `applied` this much. Returns whether its restore
@@ -331,7 +356,7 @@ impl NodeLink {
     /// Takes a complete snapshot. If it is above `commit`, the stream waits for [`NodeLink::installed`].
     pub(super) fn take_complete(&mut self, commit: OperationIndex) -> Option<IncomingSnapshot> {
         let stream = self.stream.as_mut()?;
-        let snapshot = stream.incoming.take_if(|incoming| incoming.is_complete())?;
+        let snapshot = stream.take_incoming(IncomingSnapshot::is_complete)?;
         stream.installing = snapshot.position().index > commit;
         Some(snapshot)
     }
@@ -344,7 +369,7 @@ impl NodeLink {
     ) {
         let Some(stream) = &mut self.stream else { return };
         if std::mem::take(&mut stream.installing) {
-            stream.is_started = true;
+            stream.expected = ExpectedMessages::Operations(PartialSubmission::default());
         } else {
             // This stream was opened meanwhile, and has not received a position.
             effects.push(ReplicatorCoreEffect::Position(stream.id, position));
