@@ -473,7 +473,7 @@ mod tests {
         assert_eq!(config.election_timeout_max, Duration::from_secs(3));
         assert_eq!(config.heartbeat_interval, Duration::from_secs(1));
         assert_eq!(config.snapshots, SnapshotPolicy::default());
-        assert!(config.lease_reads);
+        assert!(!config.lease_reads);
         assert_eq!(config.log_format, LogFormat::Plain);
         assert_eq!(config.peer_listen, None);
     }
@@ -653,8 +653,8 @@ mod tests {
     }
 
     #[test]
-    fn lease_reads_can_be_disabled() {
-        assert!(!config("--id 1 --lease-reads false").unwrap().lease_reads);
+    fn lease_reads_can_be_enabled() {
+        assert!(config("--id 1 --lease-reads true").unwrap().lease_reads);
         assert!(
             config("--id 1 --lease-reads never")
                 .unwrap_err()

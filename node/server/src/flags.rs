@@ -135,9 +135,9 @@ pub(crate) struct NodeFlags {
     #[arg(long, env = "RAFT_EXPIRE_GRACE", value_name = "DURATION", default_value = "1h", value_parser = quantity::duration)]
     pub(crate) expire_grace: Duration,
 
-    /// As leader, answer reads by its lease while it holds a lease. Set this to false where the rates of clocks may differ by more
-    /// than 10 %, or where clocks stop while a host is paused
-    #[arg(long, env = "RAFT_LEASE_READS", value_name = "true|false", default_value_t = true,
+    /// As leader, answer reads without a round trip to a majority while it holds a lease. A read can then be stale if the rates of clocks
+    /// differ by more than 10 %, or if a clock stops while its host is paused
+    #[arg(long, env = "RAFT_LEASE_READS", value_name = "true|false", default_value_t = false,
           action = clap::ArgAction::Set)]
     pub(crate) lease_reads: bool,
 

@@ -16,6 +16,7 @@ use raftlog_net::streams::StreamSlot;
 use raftlog_net::streams::loads::{EncodedReadOutcome, EncodedReadOutcomes, LOADS_MAX, is_load};
 use raftlog_proto::READ_MANY_REQUEST_BYTES_MAX;
 use raftlog_proto::v1::{ReadManyRequest, ReadRequest};
+use raftlog_replicate_log::relayed::READ_INDEX;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tonic::Status;
 use tonic::body::Body;
@@ -172,15 +173,32 @@ impl LogReadRelay {
         if reads.is_empty() || permit.is_none() {
             return Ok(vec![EncodedReadOutcome::needs_stream(); reads.len()]);
         }
-        let mut metadata = HeaderMap::new();
-        if reads.iter().any(|read| !read.allow_stale) {
-            self.attach_read_index(&mut metadata).await;
-        }
+        let needs_index = reads.iter().any(|read| !read.allow_stale);
         let request = ReadManyRequest { reads };
+        if let Some((term, index)) = self.unconfirmed_read_index().filter(|_| needs_index) {
+            // The replicator reads during the round to a majority. If that fails, its response is discarded.
+            let confirmed = async { self.confirm_leader(term).await.then_some(()).ok_or(()) };
+            let mut metadata = HeaderMap::new();
+            metadata.insert(READ_INDEX, index.0.into());
+            let loaded = async { Ok(self.load(visibility, &request, metadata, share).await) };
+            if let Ok(((), outcomes)) = tokio::try_join!(confirmed, loaded) {
+                return outcomes;
+            }
+        }
+        self.load(visibility, &request, HeaderMap::new(), share).await
+    }
+
+    async fn load(
+        &self,
+        visibility: AuthorizedReadScope,
+        request: &ReadManyRequest,
+        metadata: HeaderMap,
+        share: &mut MemoryBudgetReservation,
+    ) -> Result<Vec<EncodedReadOutcome>, Status> {
         let client = ClientFairnessKey::default();
         let lane = ReadRelayWindowClass::Wide;
         let response = self
-            .call("ReadMany", visibility, client, lane, &request, metadata)
+            .call("ReadMany", visibility, client, lane, request, metadata)
             .await?;
         let response: EncodedReadOutcomes = response.into_message(share).await?;
         if response.outcomes.len() != request.reads.len() {

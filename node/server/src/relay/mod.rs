@@ -19,6 +19,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message;
 use raftlog_access::{AccessGuard, AuthorizedReadScope};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudget};
 use raftlog_net::streams::grpc::prefix;
 use raftlog_net::streams::{
@@ -50,8 +51,9 @@ const WIDE_MAX: usize = 64;
 const BUDGET_BYTES: usize = 256 << 20;
 /// This many calls at a time ask the core for a read index, so that reads do not fill its queue. The replicator asks for the others.
 const READ_INDEX_REQUESTS_MAX: usize = 32;
-/// A leader without a lease needs a round to a majority. After this time, the call goes on without a read index.
-const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(100);
+/// A leader without a lease needs a round to a majority. After this time, which suffices between continents, the call goes on without a read
+/// index.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(500);
 
 raftlog_metrics::declare! {
     struct ReadRelayMetrics {
@@ -160,28 +162,33 @@ impl LogReadRelay {
             return Ok(body);
         }
         let mut metadata = metadata_with(timeout);
-        if !request.allow_stale {
-            self.attach_read_index(&mut metadata).await;
+        if !request.allow_stale
+            && let Some((term, index)) = self.unconfirmed_read_index()
+            && self.confirm_leader(term).await
+        {
+            metadata.insert(READ_INDEX, index.0.into());
         }
         self.stream_with("Read", visibility, slot, request, metadata)
             .await
     }
 
-    /// On a leader, spares the replicator its request for a read index. All reads of the call must have arrived by now.
-    ///
-    /// The index comes from the core, which checks the lease, and then reports that commit to the replicator without the usual delay.
-    async fn attach_read_index(&self, metadata: &mut HeaderMap) {
-        let leads = self.core.leader_commit().get().is_some();
+    /// On a leader, its term and an index that spares the replicator its request for a read index. All reads of the call must have
+    /// arrived by now, and none may get a result before [`Self::confirm_leader`].
+    fn unconfirmed_read_index(&self) -> Option<(Term, OperationIndex)> {
         // A replicator whose log the node has not accepted yet must serve no linearizable read.
         let is_fed = self.core.published().replicator.connected;
-        if leads
-            && is_fed
-            && let Ok(_permit) = self.read_index_requests.try_acquire()
-            && let Ok(Some(index)) =
-                tokio::time::timeout(READ_INDEX_TIMEOUT, self.core.confirmed_commit_index()).await
-        {
-            metadata.insert(READ_INDEX, index.0.into());
-        }
+        self.core.leader_commit().with_term().filter(|_| is_fed)
+    }
+
+    /// Whether this node still led in that term after this call began. The core then reports its commit index to the replicator without
+    /// the usual delay.
+    async fn confirm_leader(&self, term: Term) -> bool {
+        let Ok(_permit) = self.read_index_requests.try_acquire() else {
+            return false;
+        };
+        let confirmed = tokio::time::timeout(READ_INDEX_TIMEOUT, self.core.confirmed_commit_index()).await;
+        let current = self.core.leader_commit().with_term();
+        matches!(confirmed, Ok(Some(_))) && current.is_some_and(|(current, _)| current == term)
     }
 
     /// The body of the response to `Watch` or `ListSubjects`, as the replicator has encoded it.

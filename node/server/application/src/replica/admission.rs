@@ -98,6 +98,11 @@ impl RaftReplica {
                 }
                 Ok(ProposalAdmissionDecision::RejectPermanently(rejected)) => {
                     has_final_rejection = true;
+                    if let Some(stream) =
+                        stream.filter(|_| rejected.rejection == ProposalRejection::SessionExpired)
+                    {
+                        self.streams.insert(stream, ProposalStreamState::Rejected);
+                    }
                     self.reject_permanently(now, id, rejected);
                 }
                 Err(rejection) => self.reject(id, stream, rejection),
@@ -167,7 +172,7 @@ impl RaftReplica {
         }
         plant!(ConditionBeforeDuplicate if let Some(rejected) = self.check_conditions(proposal, searched)?, return Ok(ProposalAdmissionDecision::RejectPermanently(rejected)));
         if let Some(stamp) = &mut proposal.session
-            && let Some(admission) = self.find_sequence(now, stamp, operations)?
+            && let Some(admission) = self.find_sequence(stamp, operations)?
         {
             return Ok(admission);
         }
@@ -218,7 +223,6 @@ impl RaftReplica {
     /// Looks for an earlier operation with the proposal's sequence; `None` if the sequence is new.
     fn find_sequence(
         &self,
-        now: MonotonicTime,
         stamp: &mut ClientSessionSequence,
         operations: &SubmissionOperations,
     ) -> Result<Option<ProposalAdmissionDecision>, ProposalRejection> {
@@ -230,24 +234,25 @@ impl RaftReplica {
                 Ok(Some(ProposalAdmissionDecision::DuplicateSequence(first, copy)))
             }
             SessionSequenceStatus::Forgotten => Err(ProposalRejection::SequenceForgotten),
-            SessionSequenceStatus::Expired => Err(self.unknown_session_rejection(now, stamp)),
+            SessionSequenceStatus::Expired => self.reject_unknown_session(stamp).map(Some),
         }
     }
 
-    /// The rejection for an unknown session. It has expired, unless a newer leader may have opened it and this leader
-    /// has not noticed yet that it was deposed, which a lease rules out.
-    fn unknown_session_rejection(
+    /// An unknown session has expired, or is from the cluster that this one was restored from. But one of a later term may also be from a
+    /// newer leader, so its rejection waits until this leader is confirmed.
+    fn reject_unknown_session(
         &self,
-        now: MonotonicTime,
         stamp: &ClientSessionSequence,
-    ) -> ProposalRejection {
-        let opened = session::opened_in(&stamp.client_id);
-        if opened.is_some_and(|term| term > self.term()) && !self.has_lease(now) {
-            return ProposalRejection::NotAppended(
-                "its session was opened by a newer leader or in another cluster",
-            );
+    ) -> Result<ProposalAdmissionDecision, ProposalRejection> {
+        if session::opened_in(&stamp.client_id).is_none_or(|term| term <= self.term()) {
+            return Err(ProposalRejection::SessionExpired);
         }
-        ProposalRejection::SessionExpired
+        Ok(ProposalAdmissionDecision::RejectPermanently(
+            PermanentProposalRejection {
+                rejection: ProposalRejection::SessionExpired,
+                depends_on: OperationIndex(0),
+            },
+        ))
     }
 
     /// Looks the operation up in its session, and gives it the session ID that its entry has to carry.

@@ -2,31 +2,25 @@
 
 use super::*;
 
-/// A deposed leader that does not know of its successor must not report the successor's new session as expired.
+/// A deposed leader that does not know of its successor must not report the successor's new session as expired. But after a restore, the
+/// sessions of later terms have expired, and their clients would otherwise retry for ever.
 #[test]
-fn t6_3_session_of_a_newer_leader_is_not_reported_as_expired() {
-    for (lease_reads, expected_for_newer) in [
-        (
-            false,
-            ProposalRejection::NotAppended("its session was opened by a newer leader or in another cluster"),
-        ),
-        (true, ProposalRejection::SessionExpired),
-    ] {
-        let mut cluster = RaftTestCluster::with(3, |config| config.lease_reads = lease_reads);
-        let leader = cluster.elect();
-        let term = cluster.members[&leader].term();
-        for (request, opened, expected) in [
-            (1, term, ProposalRejection::SessionExpired),
-            (2, term + 1, expected_for_newer),
-        ] {
-            let session = ClientSessionSequence {
-                client_id: crate::session::opened_id(opened, LogIndex(9)).into(),
-                ..stamp(1)
-            };
-            cluster.submit_as(leader, request, "op", Some(session));
-            assert_eq!(cluster.responses[&request], Err(expected), "lease {lease_reads}");
-        }
+fn t6_3_session_of_a_later_term_has_expired_once_a_quorum_confirms_the_leader() {
+    let (mut cluster, leader) = RaftTestCluster::with_leader(|config| config.lease_reads = false);
+    let term = cluster.members[&leader].term();
+    cluster.isolated.insert(leader);
+    for (request, opened) in [(1, term), (2, term + 1)] {
+        let session = ClientSessionSequence {
+            client_id: crate::session::opened_id(opened, LogIndex(9)).into(),
+            ..stamp(1)
+        };
+        cluster.submit_as(leader, request, "op", Some(session));
     }
+    assert_eq!(cluster.responses[&1], Err(ProposalRejection::SessionExpired));
+    assert_eq!(cluster.responses.get(&2), None);
+    cluster.isolated.clear();
+    cluster.run(Duration::from_secs(1));
+    assert_eq!(cluster.responses[&2], Err(ProposalRejection::SessionExpired));
 }
 
 fn stamp(sequence: u64) -> ClientSessionSequence {

@@ -10,6 +10,7 @@ use raftlog_time::MonotonicTime;
 use super::follower::FollowerState;
 use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_TRANSFER_INTERVAL, LocalMemberHealth};
 use super::planned_raise::PlannedRaise;
+use super::progress::PendingHeartbeatKind;
 use super::reads::LeaderReadIndexQueue;
 use super::transfer::PlannedLeadershipTransfer;
 use super::{FollowerProgress, Raft, RoleState};
@@ -158,6 +159,29 @@ impl LeaderState {
     pub(super) fn request_round(&mut self) -> u64 {
         self.peers.values_mut().for_each(FollowerProgress::request_round);
         self.round + 1
+    }
+
+    /// Like [`LeaderState::request_round`], but a follower that the quorum can do without may get its message later.
+    pub(super) fn request_quorum_round(&mut self) -> u64 {
+        self.peers
+            .values_mut()
+            .for_each(FollowerProgress::request_quorum_round);
+        self.round + 1
+    }
+
+    /// Whether a round for reads is to be sent, and the followers that made the last commit have responded a moment ago.
+    pub(super) fn is_quorum_prompt(
+        &self,
+        config: &RaftConfig,
+        voters: &MembershipConfig,
+        now: MonotonicTime,
+    ) -> bool {
+        let is_prompt = |it: &FollowerProgress| {
+            !it.pacing.is_outside_quorum && now < it.acknowledged.at + config.commit_notice_interval
+        };
+        let awaits_round =
+            |it: &FollowerProgress| it.outbox.pending_send == PendingHeartbeatKind::QuorumRound;
+        self.peers.values().any(awaits_round) && self.quorum_value(voters, true, is_prompt)
     }
 
     /// The earliest time at which any follower is due a message with this commit index, or with entries that were delayed.

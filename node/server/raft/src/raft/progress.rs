@@ -133,7 +133,7 @@ pub(super) struct FollowerDiskReadState {
     pub(super) previous: LastCompactedEntryInfo,
 }
 
-/// The leader delays commit indexes and entries, so that more of them share a message. No delay is longer than the
+/// The leader delays commit indexes, entries and rounds for reads, so that more of them share a message. No delay is longer than the
 /// [`commit_notice_interval`](crate::RaftConfig::commit_notice_interval).
 #[derive(Debug)]
 pub(super) struct ReplicationPacing {
@@ -141,15 +141,15 @@ pub(super) struct ReplicationPacing {
     pub(super) commit_sent: LogIndex,
     /// Until this time, a later commit index gets no message of its own.
     pub(super) next_commit_notice: MonotonicTime,
-    /// Whether the last commit was reached without this follower. Only then may its entries wait.
+    /// Whether the last commit was reached without this follower. Only then may its entries and rounds wait.
     pub(super) is_outside_quorum: bool,
-    /// Entries wait no longer than until this time.
+    /// Entries and rounds wait no longer than until this time.
     pub(super) next_entries: MonotonicTime,
-    /// Whether the last flush held back entries.
-    entries_wait: bool,
+    /// When the message is due that the last flush has held back.
+    held_until: Option<MonotonicTime>,
 }
 
-/// Everything but entries that a follower is due to get. A flush leaves no message and no response pending.
+/// Everything but entries that a follower is due to get. A flush leaves no response pending, and no message but a round for reads.
 #[derive(Debug)]
 pub(super) struct FollowerOutbox {
     /// A message that the next flush sends even without entries.
@@ -165,6 +165,8 @@ pub(super) struct FollowerOutbox {
 pub(super) enum PendingHeartbeatKind {
     #[default]
     Nothing,
+    /// A round for reads, which only a quorum has to acknowledge.
+    QuorumRound,
     /// Any message, so that the follower responds to its round.
     Round,
     /// The periodic heartbeat.
@@ -204,7 +206,7 @@ impl FollowerProgress {
                 next_commit_notice: now,
                 is_outside_quorum: false,
                 next_entries: now,
-                entries_wait: false,
+                held_until: None,
             },
             outbox: FollowerOutbox {
                 pending_send: PendingHeartbeatKind::Heartbeat,
@@ -361,22 +363,39 @@ impl FollowerProgress {
 
     /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and fsync for all of
     /// them. It joins the quorum again once it acknowledges an entry before its commit.
-    pub(super) fn delay_entries(&mut self, log: &RaftLog<impl RaftLogState>, now: MonotonicTime) -> bool {
-        let has_message = self.outbox.pending_send != PendingHeartbeatKind::Nothing
-            || !self.outbox.read_responses.is_empty();
-        self.pacing.entries_wait = self.pacing.is_outside_quorum
-            && self.is_pipelining()
-            && !has_message
-            && now < self.pacing.next_entries.min(self.pacing.next_commit_notice)
-            // A follower that catches up from disk gets large messages anyway.
-            && log.entry(self.next_index).is_some();
-        self.pacing.entries_wait
+    ///
+    /// A round for reads waits too, but only if `is_quorum_prompt`: otherwise the reads may need this follower.
+    pub(super) fn delay_message(
+        &mut self,
+        log: &RaftLog<impl RaftLogState>,
+        now: MonotonicTime,
+        is_quorum_prompt: bool,
+    ) -> bool {
+        let pacing = &mut self.pacing;
+        // A follower that catches up from disk gets large messages anyway.
+        let has_entries = log.entry(self.next_index).is_some();
+        let due = match self.outbox.pending_send {
+            PendingHeartbeatKind::Nothing if has_entries => {
+                pacing.next_entries.min(pacing.next_commit_notice)
+            }
+            PendingHeartbeatKind::QuorumRound if is_quorum_prompt && pacing.commit_sent < log.committed() => {
+                pacing.next_entries.min(pacing.next_commit_notice)
+            }
+            PendingHeartbeatKind::QuorumRound if is_quorum_prompt => pacing.next_entries,
+            _ => now,
+        };
+        let waits = now < due
+            && pacing.is_outside_quorum
+            && self.outbox.read_responses.is_empty()
+            && self.is_pipelining();
+        self.pacing.held_until = waits.then_some(due);
+        waits
     }
 
-    /// When a message is due that carries this commit index, or delayed entries.
+    /// When a message is due that carries this commit index, or that was held back.
     pub(super) fn commit_notice_due(&self, commit: LogIndex) -> MonotonicTime {
-        if self.pacing.entries_wait {
-            self.pacing.next_entries.min(self.pacing.next_commit_notice)
+        if let Some(due) = self.pacing.held_until {
+            due
         } else if self.is_pipelining() && self.pacing.commit_sent < commit {
             self.pacing.next_commit_notice
         } else {
@@ -387,6 +406,11 @@ impl FollowerProgress {
     /// The next flush sends a message, to get its round acknowledged.
     pub(super) fn request_round(&mut self) {
         self.outbox.pending_send = self.outbox.pending_send.max(PendingHeartbeatKind::Round);
+    }
+
+    /// Like [`FollowerProgress::request_round`], but the message [may wait](Self::delay_message).
+    pub(super) fn request_quorum_round(&mut self) {
+        self.outbox.pending_send = self.outbox.pending_send.max(PendingHeartbeatKind::QuorumRound);
     }
 
     /// The next flush sends a heartbeat.

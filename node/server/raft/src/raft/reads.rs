@@ -122,7 +122,7 @@ impl<A: RaftApplication> Raft<A> {
         if leader_state.reads.len() >= reads_max {
             self.finish_read(reader, None);
         } else if ready {
-            let round = leader_state.request_round();
+            let round = leader_state.request_quorum_round();
             leader_state
                 .reads
                 .confirming

@@ -119,6 +119,9 @@ impl<A: RaftApplication> AppendEntriesSender<'_, A> {
         }
         progress.pacing.commit_sent = commit;
         let pending_send = mem::take(&mut progress.outbox.pending_send);
+        if pending_send == PendingHeartbeatKind::QuorumRound {
+            progress.pacing.next_entries = now + self.config.commit_notice_interval;
+        }
         // A message that only advances the commit index needs no response.
         let wants_response = !entries.is_empty() || pending_send != PendingHeartbeatKind::Nothing;
         let request = AppendEntries {
@@ -181,6 +184,7 @@ impl<A: RaftApplication> Raft<A> {
             return;
         };
         let round = leader_state.next_round(now);
+        let is_quorum_prompt = leader_state.is_quorum_prompt(&self.config, self.log.configuration(), now);
         let mut peers = Vec::with_capacity(leader_state.peers.len());
         for (&id, progress) in &mut leader_state.peers {
             // A follower learns at once of a change of members or of the leader. If clients watch it, it learns at once of every commit,
@@ -191,7 +195,7 @@ impl<A: RaftApplication> Raft<A> {
             {
                 progress.pacing.next_commit_notice = now;
             }
-            if !progress.delay_entries(&self.log, now) {
+            if !progress.delay_message(&self.log, now, is_quorum_prompt) {
                 peers.push((Reverse(progress.next_index), id));
             }
         }

@@ -124,6 +124,35 @@ fn t6_4_1_without_leases_each_read_takes_a_round() {
     assert_eq!((counts.by_lease, counts.by_round), (0, 1));
 }
 
+#[test]
+fn reads_leave_a_follower_outside_the_quorum_alone_until_they_need_it() {
+    let mut cluster = RaftTestCluster::with(3, |config| config.lease_reads = false);
+    let leader = cluster.elect();
+    let [inside, outside] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    cluster.stalled.insert(outside, Vec::new());
+    cluster.submit(leader, 1);
+    let read = |cluster: &mut RaftTestCluster| {
+        cluster.sent.clear();
+        assert_eq!(read_at_once(cluster, leader), None);
+        cluster.deliver();
+        let asked = cluster.sent.iter().filter(|message| message.to.get() != leader);
+        let asked: BTreeSet<u64> = asked.map(|message| message.to.get()).collect();
+        (asked, cluster.reads.pop_first().map(|(_, index)| index))
+    };
+    read(&mut cluster);
+    assert_eq!(read(&mut cluster), ([inside].into(), Some(Some(1))));
+
+    cluster.isolated.insert(inside);
+    assert_eq!(read(&mut cluster).1, None);
+    cluster.run(Duration::from_millis(10));
+    assert_eq!(cluster.reads.pop_first().map(|(_, index)| index), Some(Some(1)));
+    assert_eq!(
+        read(&mut cluster).1,
+        Some(Some(1)),
+        "the silent follower is not waited for"
+    );
+}
+
 /// The leader's commit index may be below operations that an earlier leader has acknowledged.
 #[test]
 fn t6_4_1_leader_has_no_lease_before_its_first_commit() {
