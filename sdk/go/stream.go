@@ -165,14 +165,23 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 	hasLimit := r.rest.Limit != 0
 	waitingSince := began
 	stop := r.limitWait(ctx, l.socket, cancel)
-	receive, err := r.open(ctx, l)
+	response, err := r.load(ctx, l)
+	receive := receiveOnce(response)
+	if response == nil && err == nil {
+		receive, err = r.open(ctx, l)
+	}
 	stop()
 	for err == nil {
 		var message logMessage
-		waitingSince = time.Now()
-		stop = r.limitWait(ctx, l.socket, cancel)
-		message, err = receive()
-		stop()
+		if response != nil {
+			// The timers would cost a load more than decoding it does.
+			message, err = receive()
+		} else {
+			waitingSince = time.Now()
+			stop = r.limitWait(ctx, l.socket, cancel)
+			message, err = receive()
+			stop()
+		}
 		if err != nil {
 			break
 		}
@@ -245,19 +254,22 @@ func (r *reader) limitWait(ctx context.Context, s *socket, cancel func()) (stop 
 	}
 }
 
+// load returns the whole result if this is the first attempt of a load, or an error. With neither, the read needs a stream.
+func (r *reader) load(ctx context.Context, l link) (*raftlogv1.ReadResponse, error) {
+	if !r.isNewLoad {
+		return nil, nil
+	}
+	r.isNewLoad = false
+	began := time.Now()
+	response, err := l.loads.load(ctx, l, r.readRequest())
+	if time.Since(began) >= slowLoad {
+		r.client.loadTarget.markBusy(l.address, time.Now())
+	}
+	return response, err
+}
+
 // open begins a stream at the cursor, and returns the function that receives its messages.
 func (r *reader) open(ctx context.Context, l link) (func() (logMessage, error), error) {
-	if r.isNewLoad {
-		r.isNewLoad = false
-		began := time.Now()
-		response, err := l.loads.load(ctx, l, r.readRequest())
-		if time.Since(began) >= slowLoad {
-			r.client.loadTarget.markBusy(l.address, time.Now())
-		}
-		if response != nil || err != nil {
-			return receiveOnce(response), err
-		}
-	}
 	ctx = l.authorize(ctx)
 	log := raftlogv1.NewOperationLogClient(l.channel)
 	if r.isWatch {
