@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs::{File, Metadata},
+    io,
     ops::RangeInclusive,
     os::unix::fs::MetadataExt as _,
     path::Path,
@@ -68,6 +69,14 @@ pub(crate) fn evict(directory: &Path) -> Result<()> {
         rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
     }
     Ok(())
+}
+
+/// Reads the files below a directory into the page cache.
+pub(crate) fn read_all(directory: &Path) {
+    for mut file in files_below(directory).filter_map(|file| File::open(file.path()).ok()) {
+        // A server may truncate or remove it.
+        let _ = io::copy(&mut file, &mut io::sink());
+    }
 }
 
 /// The chunks of one member at some moment, by their first and last index.

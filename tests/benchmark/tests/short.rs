@@ -144,7 +144,7 @@ async fn commands_are_compared_with_postgresql_and_jetstream() {
         "raftlog, 100 subjects / postgres, 100 subjects | new subjects/s",
         "raftlog, 100 subjects / nats, 100 subjects | µs to load the long subject",
     ];
-    let chosen = "--rows commands,one-load,new-subjects,long-load";
+    let chosen = "--rows cold-loads,commands,one-load,new-subjects,long-load";
     expect_rows(
         &format!("commands {chosen} --subjects 100 --long-events 1500 {SHORT}"),
         &rows,

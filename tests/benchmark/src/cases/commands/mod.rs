@@ -32,7 +32,7 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(mut_arg("duration", |duration| duration.default_value("3s")))]
 pub(crate) struct EventSourcingBenchArgs {
-    /// What to measure [default: all]
+    /// What to measure [default: all but the tenfold store, whose fill takes minutes]
     #[arg(long, value_name = "ROW,...", value_delimiter = ',', value_enum)]
     rows: Vec<CommandBenchRow>,
     /// The systems to measure
@@ -45,7 +45,7 @@ pub(crate) struct EventSourcingBenchArgs {
     )]
     systems: Vec<ComparedSystem>,
     /// Number of subjects, each with three events of 300 bytes
-    #[arg(long, value_name = "N", default_value_t = 32_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
     subjects: u32,
     /// Number of events of the long subject
     #[arg(long, value_name = "N", default_value_t = 50_000, value_parser = value_parser!(u32).range(2..=1_000_000))]
@@ -112,11 +112,13 @@ impl EventSourcingBenchArgs {
 
     fn rows_of(&self, case: EventSourcingBenchCase) -> Vec<CommandBenchRow> {
         let all = CommandBenchRow::value_variants().iter().copied();
-        all.filter(|row| self.rows.is_empty() || self.rows.contains(row))
-            .filter(|row| row.scale() == case.scale)
-            .filter(|row| case.system == ComparedSystem::Raftlog || row.special_client().is_none())
-            .filter(|&row| self.baseline_sdks.is_some() || row != CommandBenchRow::BaselineSdkLoads)
-            .collect()
+        all.filter(|row| {
+            self.rows.is_empty() && row.scale() == SubjectScale::Normal || self.rows.contains(row)
+        })
+        .filter(|row| row.scale() == case.scale)
+        .filter(|row| case.system == ComparedSystem::Raftlog || row.special_client().is_none())
+        .filter(|&row| self.baseline_sdks.is_some() || row != CommandBenchRow::BaselineSdkLoads)
+        .collect()
     }
 
     fn subjects_of(&self, case: EventSourcingBenchCase) -> u32 {
@@ -207,11 +209,14 @@ impl EventSourcingBenchmark<'_> {
         let preparer = || generator(sdks, case.system.client(), flags.clients);
         let mut store = RunningEventStore::start(case.system, programs, &flags.common).await?;
         store.fill(preparer(), "fill").await?;
-        if case.scale == SubjectScale::Normal {
-            store.run(preparer(), "warm-caches").await?;
-        }
         let mut sample = BenchSample::new();
+        let mut is_warm = false;
         for row in flags.rows_of(case) {
+            if row == CommandBenchRow::ColdLoads {
+                store.evict_files()?;
+            } else if !std::mem::replace(&mut is_warm, true) {
+                store.warm_up(preparer()).await?;
+            }
             if row == CommandBenchRow::LongLoad {
                 store.fill(preparer(), "fill-long").await?;
             }
@@ -226,7 +231,12 @@ impl EventSourcingBenchmark<'_> {
             let client = row.special_client().unwrap_or(case.system.client());
             let name = value_name(&row);
             eprintln!("measuring {name}");
-            let report = store.run(generator(sdks, client, callers), row.workload()).await;
+            let mut generator = generator(sdks, client, callers);
+            if row == CommandBenchRow::ColdLoads {
+                // The loads themselves warm the cache. The last value of a flag counts.
+                generator.args([flag("warm-up", "0s"), flag("duration", "1s")]);
+            }
+            let report = store.run(generator, row.workload()).await;
             let report = report.with_context(|| name.clone())?;
             let value = match row.statistic() {
                 RowStatistic::Rate => report.operations_per_second,

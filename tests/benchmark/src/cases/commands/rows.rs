@@ -7,6 +7,8 @@ use super::clients::GeneratorClient;
 /// The rows are measured in this order. Commands make subjects longer, so loads come first, and the fastest commands last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum CommandBenchRow {
+    /// Loads in the first second after the files have left the page cache
+    ColdLoads,
     /// Loads of random subjects
     Loads,
     /// The time of a load, with a single caller
@@ -57,6 +59,7 @@ impl CommandBenchRow {
     pub(super) fn figure(self) -> &'static str {
         match self {
             Self::Loads | Self::ManyLoads => "loads/s",
+            Self::ColdLoads => "loads/s from cold files",
             Self::OneLoad => "µs for one load",
             Self::BaselineSdkLoads => "loads/s with the baseline's SDK",
             Self::HttpLoads => "loads/s over HTTP",
@@ -74,7 +77,8 @@ impl CommandBenchRow {
     /// The load generator's `--workload`.
     pub(super) fn workload(self) -> &'static str {
         match self {
-            Self::Loads
+            Self::ColdLoads
+            | Self::Loads
             | Self::OneLoad
             | Self::BaselineSdkLoads
             | Self::HttpLoads

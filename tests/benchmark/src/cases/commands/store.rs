@@ -94,6 +94,17 @@ impl RunningEventStore {
         files::wait_until_quiet(self.servers()).await
     }
 
+    /// Removes the files of all members from the page cache.
+    pub(super) fn evict_files(&mut self) -> Result<()> {
+        files::evict(self.servers().directory())
+    }
+
+    /// Brings the files into the page cache, and lets the generator fill the caches of the system itself.
+    pub(super) async fn warm_up(&mut self, generator: Command) -> Result<()> {
+        files::read_all(self.servers().directory());
+        self.run(generator, "warm-caches").await.map(drop)
+    }
+
     fn servers(&mut self) -> &mut BenchServers {
         match self {
             Self::Own(cluster) => &mut cluster.servers,
