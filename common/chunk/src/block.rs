@@ -6,11 +6,11 @@ use bytes::{Buf as _, Bytes};
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
-use crate::compression;
+use crate::compression::ChunkDictionary;
 use crate::corruption::ChunkCorruption;
 use crate::record::{ChunkDeltaEncodingBase, RECORD_BYTES_MAX, TOMBSTONE_GROWTH_MAX};
 
-/// The two formats of a chunk.
+/// The two kinds of contents of a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChunkFormat {
     /// It has a record for each operation. Feature level 5 has only this format.
@@ -19,8 +19,10 @@ pub(crate) enum ChunkFormat {
     WithHoles,
 }
 
-/// A block ends with the record by which it reaches this length. Longer blocks compress a little better, and make single reads slower.
+/// A long block ends with the record by which it reaches this length. Longer blocks would compress a little better.
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
+/// Shorter blocks save a reader no time.
+pub(crate) const SHORT_BLOCK_BYTES_MIN: usize = 1 << 10;
 /// Maximum uncompressed size of a block, even if its operations become tombstones.
 pub(crate) const BLOCK_BYTES_MAX: usize =
     BLOCK_BYTES + RECORD_BYTES_MAX + BLOCK_OPERATIONS_MAX * TOMBSTONE_GROWTH_MAX;
@@ -74,19 +76,25 @@ impl ChunkBlock {
     }
 
     /// Checks the bytes at [`ChunkBlock::extent`], and returns the encoded records in them.
-    pub fn records(&self, stored: Bytes) -> Result<Bytes, ChunkCorruption> {
+    pub fn records(&self, stored: Bytes, dictionary: &ChunkDictionary) -> Result<Bytes, ChunkCorruption> {
         self.check(&stored)?;
         if self.stored_bytes == self.uncompressed_bytes {
             return Ok(stored);
         }
-        compression::decompress(&stored, self.uncompressed_bytes).ok_or(ChunkCorruption::Block(self.offset))
+        dictionary
+            .decompress(&stored, self.uncompressed_bytes)
+            .ok_or(ChunkCorruption::Block(self.offset))
     }
 
     /// Checks the bytes at [`ChunkBlock::extent`], and returns their operations.
-    pub fn decompress(&self, stored: Bytes) -> Result<BlockOperationIter, ChunkCorruption> {
+    pub fn decompress(
+        &self,
+        stored: Bytes,
+        dictionary: &ChunkDictionary,
+    ) -> Result<BlockOperationIter, ChunkCorruption> {
         Ok(BlockOperationIter {
             block: *self,
-            records: self.records(stored)?,
+            records: self.records(stored, dictionary)?,
             records_left: BLOCK_OPERATIONS_MAX,
             previous: ChunkDeltaEncodingBase::before_block(self.before),
         })

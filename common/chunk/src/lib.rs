@@ -16,8 +16,17 @@
 //! | each [`ChunkBlock`] | | a zstd frame, or plain [records](record) if both lengths are equal |
 //! | cutoffs, in `rlchunk2` | the rest | the cutoffs that its holes obey, as JSON; their CRC-32, which continues that of the header |
 //!
-//! The hashes of single operations are computed when a block is read, because hashes do not compress. There are no dictionaries, because
-//! they would keep data that were erased.
+//! The hashes of single operations are computed when a block is read, because hashes do not compress.
+//!
+//! A chunk with [`ChunkLayout::ShortBlocks`] is `rlchunk3`, or `rlchunk4` if it has holes. Its frames need its zstd dictionary, and it differs
+//! in these parts:
+//!
+//! | part | bytes | |
+//! | --- | --- | --- |
+//! | header | 4 + 4, in place of 2 | number of blocks; length of the dictionary |
+//! | | 8 + 4 + 2 for each page | its first index; its CRC-32; its length |
+//! | | before the CRC | the dictionary |
+//! | each page | about 26 for each block | both lengths as varints; the CRC-32; the differences of index and term to the previous position, as varints; both hashes |
 
 mod block;
 mod builder;
@@ -25,6 +34,8 @@ mod compression;
 mod corruption;
 pub mod record;
 mod rewriting;
+mod selection;
+mod span;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -33,9 +44,11 @@ use bytes::Bytes;
 use raftlog_replicate_log::LogOperation;
 
 pub use block::{BlockOperationIter, ChunkBlock};
-pub use builder::ChunkBuilder;
+pub use builder::{ChunkBuilder, ChunkLayout};
+pub use compression::ChunkDictionary;
 pub use corruption::ChunkCorruption;
 pub use rewriting::{ChunkExpiryOutcome, expire, merge, rewrite};
+pub use selection::{ChunkSelection, SelectedBlocks};
 pub use table::{
     CHUNK_BYTES_MAX, ChunkBlockIndexPage, ChunkHeader, HEADER_BYTES_MAX, REWRITTEN_BYTES_MAX, verify,
 };
@@ -45,7 +58,7 @@ pub fn decode(bytes: &Bytes) -> Result<(ChunkHeader, Vec<LogOperation>), ChunkCo
     let (head, blocks) = verify(bytes)?;
     let mut operations = Vec::new();
     for block in blocks {
-        for operation in block.decompress(bytes.slice(block.extent()))? {
+        for operation in block.decompress(bytes.slice(block.extent()), &head.dictionary)? {
             operations.push(operation?);
         }
     }

@@ -37,6 +37,9 @@ const NUMBERS_BYTES_MAX: usize = 7 * 10;
 pub(crate) const RECORD_BYTES_MAX: usize =
     NUMBERS_BYTES_MAX + SUBMITTER_BYTES_MAX + ENVELOPE_BYTES_MAX + OPERATION_BYTES_MAX;
 
+/// The usual length of the numbers and hashes in a record.
+const RECORD_OVERHEAD_BYTES: usize = 16;
+
 /// Bits of the kind.
 const HAS_ATTRIBUTES: u64 = 1;
 const IS_TOMBSTONE: u64 = 2;
@@ -218,6 +221,13 @@ impl ChunkDeltaEncodingBase {
             }
         }
     }
+}
+
+/// The approximate length of its record.
+pub(crate) fn record_bytes(operation: &LogOperation) -> usize {
+    let attributes = operation.attributes.as_ref();
+    let envelope = attributes.map_or(0, |it| it.envelope.as_bytes().len());
+    RECORD_OVERHEAD_BYTES + envelope + operation.data.len()
 }
 
 fn bit(bit: u64, is_set: bool) -> u64 {

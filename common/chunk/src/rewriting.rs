@@ -1,4 +1,6 @@
 //! Builds a chunk from stored chunks: without erased data, without expired operations, or from two small ones.
+//!
+//! A dictionary has pieces of the operations. So a chunk that has one is compressed anew, with a dictionary of the operations that remain.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +11,11 @@ use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::hole::push_joining_holes;
 
 use crate::block::{BLOCK_BYTES, BLOCK_OPERATIONS_MAX, ChunkBlock};
-use crate::builder::ChunkBuilder;
+use crate::builder::{ChunkBuilder, ChunkLayout};
+use crate::compression::ChunkDictionary;
 use crate::corruption::ChunkCorruption;
-use crate::table;
-
-/// The usual length of the numbers and hashes in a record.
-const RECORD_OVERHEAD_BYTES: usize = 16;
+use crate::record::record_bytes;
+use crate::table::{self, ChunkHeader};
 
 /// The result of [`expire`].
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -27,39 +28,38 @@ pub struct ChunkExpiryOutcome {
     pub remaining: ExpiryCutoffs,
 }
 
-/// A chunk with the same positions and blocks, in which the selected operations are tombstones. `None` if the mask is already applied to
+/// A chunk with the same positions, in which the selected operations are tombstones. `None` if the mask is already applied to
 /// the chunk.
 pub fn rewrite(chunk: &Bytes, mask: &ErasureMask) -> Result<Option<Bytes>, ChunkCorruption> {
     let (head, blocks) = table::verify(chunk)?;
-    let mut builder = ChunkBuilder::after(head.before);
-    builder.carry_cutoffs(&head.cutoffs);
+    let mut joiner = ChunkBlockJoiner::for_chunks(&[&head]);
     let mut has_changed = false;
     for block in blocks {
-        let mut operations = operations_of(chunk, &block)?;
+        let block = StoredBlock::of(chunk, &head, block);
+        let mut operations = block.operations()?;
         if mask.apply(&mut operations) {
             has_changed = true;
-            add_as_block(&mut builder, operations)?;
+            joiner.add_records(operations)?;
+            joiner.end_block()?;
         } else {
-            builder.add_block(block, &chunk[block.extent()]);
+            joiner.add_block(block)?;
         }
     }
-    has_changed.then(|| builder.finish(head.owner)).transpose()
+    has_changed.then(|| joiner.finish(head.owner)).transpose()
 }
 
 /// Replaces the expired operations of a chunk by holes.
 pub fn expire(chunk: &Bytes, cutoffs: &ExpiryCutoffs) -> Result<ChunkExpiryOutcome, ChunkCorruption> {
     let (head, blocks) = table::verify(chunk)?;
-    let mut joiner = ChunkBlockJoiner::new(ChunkBuilder::after(head.before));
-    joiner.builder.carry_cutoffs(&head.cutoffs);
+    let mut joiner = ChunkBlockJoiner::for_chunks(&[&head]);
     joiner.builder.carry_cutoffs(cutoffs);
     let mut expired_bytes = BTreeMap::<&str, u64>::new();
     let mut remaining = BTreeMap::new();
     for block in blocks {
-        let stored = chunk.slice(block.extent());
+        let block = StoredBlock::of(chunk, &head, block);
         let mut records = Vec::new();
         let mut has_changed = false;
-        for operation in block.decompress(stored.clone())? {
-            let mut operation = operation?;
+        for mut operation in block.operations()? {
             let index = operation.index;
             let expiring = cutoffs
                 .matching(operation.subject())
@@ -80,7 +80,7 @@ pub fn expire(chunk: &Bytes, cutoffs: &ExpiryCutoffs) -> Result<ChunkExpiryOutco
         if has_changed || records.iter().any(LogOperation::is_hole) {
             joiner.add_records(records)?;
         } else {
-            joiner.add_block(block, &stored)?;
+            joiner.add_block(block)?;
         }
     }
     let rewritten = (!expired_bytes.is_empty()).then(|| joiner.finish(head.owner));
@@ -102,15 +102,19 @@ pub fn merge(first: &Bytes, second: &Bytes) -> Result<Option<Bytes>, ChunkCorrup
     if seam != second_head.before || first_head.owner != second_head.owner {
         return Ok(None);
     }
-    let mut joiner = ChunkBlockJoiner::new(ChunkBuilder::after(first_head.before));
-    joiner.builder.carry_cutoffs(&first_head.cutoffs);
-    joiner.builder.carry_cutoffs(&second_head.cutoffs);
-    for (chunk, blocks) in [(first, first_blocks), (second, second_blocks)] {
+    let mut joiner = ChunkBlockJoiner::for_chunks(&[&first_head, &second_head]);
+    let keeps_blocks = joiner.builder.layout() == ChunkLayout::LongBlocks;
+    for (chunk, head, blocks) in [
+        (first, &first_head, first_blocks),
+        (second, &second_head, second_blocks),
+    ] {
         for block in blocks {
-            if block.last == seam || block.before == seam {
-                joiner.add_records(operations_of(chunk, &block)?)?;
+            let is_at_seam = block.last == seam || block.before == seam;
+            let block = StoredBlock::of(chunk, head, block);
+            if keeps_blocks && !is_at_seam {
+                joiner.add_block(block)?;
             } else {
-                joiner.add_block(block, &chunk[block.extent()])?;
+                joiner.add_records(block.operations()?)?;
             }
             if joiner.builder.is_full() {
                 return Ok(None);
@@ -120,23 +124,72 @@ pub fn merge(first: &Bytes, second: &Bytes) -> Result<Option<Bytes>, ChunkCorrup
     joiner.finish(first_head.owner).map(Some)
 }
 
-/// Joins short blocks, so that they compress well. It never divides a block, so a chunk gets no more blocks than it had.
-struct ChunkBlockJoiner {
+/// A block with all that it takes to decompress it.
+struct StoredBlock<'a> {
+    block: ChunkBlock,
+    stored: Bytes,
+    dictionary: &'a ChunkDictionary,
+}
+
+impl<'a> StoredBlock<'a> {
+    fn of(chunk: &Bytes, head: &'a ChunkHeader, block: ChunkBlock) -> Self {
+        Self {
+            block,
+            stored: chunk.slice(block.extent()),
+            dictionary: &head.dictionary,
+        }
+    }
+
+    fn operations(&self) -> Result<Vec<LogOperation>, ChunkCorruption> {
+        self.block
+            .decompress(self.stored.clone(), self.dictionary)?
+            .collect()
+    }
+}
+
+/// Joins short blocks, so that they compress well. Without a dictionary it never divides a block, so a chunk gets no more than it had.
+struct ChunkBlockJoiner<'a> {
     builder: ChunkBuilder,
     /// The records of the next block.
     open: Vec<LogOperation>,
+    /// About the length of `open`.
+    open_bytes: usize,
+    /// Blocks after `open` that have to be compressed anew. That waits, because no block may change at all.
+    unchanged: Vec<StoredBlock<'a>>,
 }
 
-impl ChunkBlockJoiner {
-    fn new(builder: ChunkBuilder) -> Self {
+impl<'a> ChunkBlockJoiner<'a> {
+    /// For a chunk that replaces these consecutive ones.
+    fn for_chunks(heads: &[&ChunkHeader]) -> Self {
+        let layout = if heads.iter().any(|head| head.has_short_blocks()) {
+            ChunkLayout::ShortBlocks
+        } else {
+            ChunkLayout::LongBlocks
+        };
+        let mut builder = ChunkBuilder::after(heads[0].before, layout);
+        for head in heads {
+            builder.carry_cutoffs(&head.cutoffs);
+        }
         Self {
             builder,
             open: Vec::new(),
+            open_bytes: 0,
+            unchanged: Vec::new(),
         }
     }
 
     /// Adds the records of one block.
     fn add_records(&mut self, records: Vec<LogOperation>) -> Result<(), ChunkCorruption> {
+        self.join_unchanged()?;
+        self.join(records)
+    }
+
+    fn join_unchanged(&mut self) -> Result<(), ChunkCorruption> {
+        let mut unchanged = std::mem::take(&mut self.unchanged).into_iter();
+        unchanged.try_for_each(|block| self.join(block.operations()?))
+    }
+
+    fn join(&mut self, records: Vec<LogOperation>) -> Result<(), ChunkCorruption> {
         let mut records = records.into_iter();
         if self.open.last().is_some_and(LogOperation::is_hole)
             && records.as_slice().first().is_some_and(LogOperation::is_hole)
@@ -147,46 +200,34 @@ impl ChunkBlockJoiner {
         if records.as_slice().is_empty() {
             return Ok(());
         }
-        let bytes: usize = self.open.iter().chain(records.as_slice()).map(record_bytes).sum();
-        if bytes > BLOCK_BYTES || self.open.len() + records.len() > BLOCK_OPERATIONS_MAX {
+        let bytes: usize = records.as_slice().iter().map(record_bytes).sum();
+        if self.open_bytes + bytes > BLOCK_BYTES || self.open.len() + records.len() > BLOCK_OPERATIONS_MAX {
             self.end_block()?;
         }
         self.open.extend(records);
+        self.open_bytes += bytes;
         Ok(())
     }
 
-    fn add_block(&mut self, block: ChunkBlock, stored: &[u8]) -> Result<(), ChunkCorruption> {
-        self.end_block()?;
-        self.builder.add_block(block, stored);
+    fn add_block(&mut self, block: StoredBlock<'a>) -> Result<(), ChunkCorruption> {
+        match self.builder.layout() {
+            ChunkLayout::ShortBlocks => self.unchanged.push(block),
+            ChunkLayout::LongBlocks => {
+                self.end_block()?;
+                self.builder.add_block(block.block, &block.stored);
+            }
+        }
         Ok(())
     }
 
     fn end_block(&mut self) -> Result<(), ChunkCorruption> {
-        add_as_block(&mut self.builder, std::mem::take(&mut self.open))
+        self.open_bytes = 0;
+        self.builder.add_all(std::mem::take(&mut self.open))
     }
 
     fn finish(mut self, owner: u64) -> Result<Bytes, ChunkCorruption> {
+        self.join_unchanged()?;
         self.end_block()?;
         self.builder.finish(owner)
     }
-}
-
-fn operations_of(chunk: &Bytes, block: &ChunkBlock) -> Result<Vec<LogOperation>, ChunkCorruption> {
-    block.decompress(chunk.slice(block.extent()))?.collect()
-}
-
-fn add_as_block(builder: &mut ChunkBuilder, operations: Vec<LogOperation>) -> Result<(), ChunkCorruption> {
-    for operation in operations {
-        builder.add(operation);
-    }
-    builder.end_block()
-}
-
-/// The approximate length of its record.
-fn record_bytes(operation: &LogOperation) -> usize {
-    let envelope = operation
-        .attributes
-        .as_ref()
-        .map(|it| it.envelope.as_bytes().len());
-    RECORD_OVERHEAD_BYTES + envelope.unwrap_or(0) + operation.data.len()
 }

@@ -1,3 +1,5 @@
+use std::collections::HashSet;
+
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_model::submission::OPERATION_BYTES_MAX;
@@ -48,7 +50,11 @@ fn orders(count: usize) -> Vec<LogOperation> {
 
 /// A chunk with as many of the operations as fit.
 fn chunk(operations: &[LogOperation]) -> Result<Bytes, ChunkCorruption> {
-    let mut builder = ChunkBuilder::after(OperationPosition::default());
+    chunk_in(ChunkLayout::LongBlocks, operations)
+}
+
+fn chunk_in(layout: ChunkLayout, operations: &[LogOperation]) -> Result<Bytes, ChunkCorruption> {
+    let mut builder = ChunkBuilder::after(OperationPosition::default(), layout);
     for operation in operations {
         if !builder.is_full() {
             builder.push(operation.clone())?;
@@ -57,23 +63,152 @@ fn chunk(operations: &[LogOperation]) -> Result<Bytes, ChunkCorruption> {
     builder.finish(7)
 }
 
+/// JSON events with a random ID, which is their secret.
+fn events(count: usize, seed: u64) -> Vec<LogOperation> {
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let note = "Leave the parcel with the neighbours on the second floor, and send a message. ";
+    log((0..count).map(|_| {
+        let id: String = (0..6)
+            .map(|_| format!("{:016x}", random.next_u64()))
+            .collect::<Vec<_>>()
+            .concat();
+        format!(r#"{{"id":"{id}","type":"item-added","currency":"EUR","note":"{note}"}}"#).into_bytes()
+    }))
+}
+
 #[test]
 fn head_page_and_block_lead_to_an_operation() {
-    let written = orders(3_000);
-    let bytes = chunk(&written).unwrap();
-    assert_eq!(decode(&bytes).unwrap().1, written);
-    let head = ChunkHeader::decode(&bytes[..HEADER_BYTES_MAX]).unwrap();
-    assert_ne!(head.page_of(OperationIndex(1)), head.page_of(head.last.index));
-    for wanted in written.iter().step_by(37) {
-        let page = head.page_of(wanted.index).unwrap();
-        let blocks = page.decode(&bytes[page.extent()]).unwrap();
-        let block = blocks
+    for (layout, written) in [
+        (ChunkLayout::LongBlocks, orders(3_000)),
+        (ChunkLayout::ShortBlocks, events(9_000, 1)),
+    ] {
+        let bytes = chunk_in(layout, &written).unwrap();
+        assert!(decode(&bytes).unwrap().1 == written);
+        let head = ChunkHeader::decode(&bytes[..HEADER_BYTES_MAX.min(bytes.len())]).unwrap();
+        assert_eq!(head.has_short_blocks(), layout == ChunkLayout::ShortBlocks);
+        assert_ne!(head.page_of(OperationIndex(1)), head.page_of(head.last.index));
+        for wanted in written.iter().step_by(37) {
+            let page = head.page_of(wanted.index).unwrap();
+            let selection = ChunkSelection {
+                first: wanted.index,
+                last: wanted.index,
+                bytes_max: usize::MAX,
+            };
+            let blocks = selection
+                .among(page.decode(&bytes[page.extent()]).unwrap(), &head.dictionary)
+                .unwrap();
+            assert_eq!(
+                blocks.operations(bytes.slice(blocks.extent())),
+                Ok(vec![wanted.clone()])
+            );
+            assert!(!head.has_short_blocks() || blocks.uncompressed_bytes() < 5 << 10);
+        }
+    }
+}
+
+#[test]
+fn short_blocks_take_little_more_space_for_any_data() {
+    let mut random = ChaCha8Rng::seed_from_u64(2);
+    let mut noise = |length| {
+        let mut bytes = vec![0; length];
+        random.fill_bytes(&mut bytes);
+        bytes
+    };
+    let bursts: Vec<_> = (0..120).flat_map(|_| vec![noise(300); 60]).collect();
+    let unlike_the_dictionary = events(4_000, 3)
+        .into_iter()
+        .map(|it| it.data.to_vec())
+        .chain(bursts.clone());
+    for (name, written) in [
+        ("events", events(9_000, 4)),
+        ("equal events", orders(6_000)),
+        ("bursts", log(bursts)),
+        ("a change of data", log(unlike_the_dictionary)),
+        ("noise", log((0..6_000).map(|_| noise(300)))),
+        ("tiny events", log(vec![vec![1]; 60_000])),
+        ("few events", events(100, 5)),
+    ] {
+        let [long, short] =
+            [ChunkLayout::LongBlocks, ChunkLayout::ShortBlocks].map(|it| chunk_in(it, &written).unwrap());
+        assert!(decode(&short).unwrap().1 == written, "{name}");
+        assert!(
+            short.len() * 100 <= long.len() * 115,
+            "{name}: {} bytes against {}",
+            short.len(),
+            long.len()
+        );
+    }
+}
+
+/// The secrets of the events that occur in the head of a chunk, which has the dictionary.
+fn secrets_in_head(chunk: &[u8], events: &[LogOperation]) -> Vec<OperationIndex> {
+    let head = &chunk[..verify(chunk)
+        .unwrap()
+        .0
+        .page_of(OperationIndex(1))
+        .unwrap()
+        .extent()
+        .start];
+    let pieces: HashSet<&[u8]> = head.windows(16).collect();
+    let is_leaked =
+        |event: &&LogOperation| event.data[7..103].windows(16).any(|piece| pieces.contains(piece));
+    events.iter().filter(is_leaked).map(|event| event.index).collect()
+}
+
+#[test]
+fn a_dictionary_keeps_nothing_of_erased_or_expired_operations() {
+    let written = events(9_000, 6);
+    let old = chunk_in(ChunkLayout::ShortBlocks, &written).unwrap();
+    let sampled = secrets_in_head(&old, &written);
+    assert!(!sampled.is_empty());
+
+    let mask = mask_of(ErasureSelection {
+        indexes: sampled.iter().map(|index| index.0).collect(),
+        ..ErasureSelection::default()
+    });
+    let erased = rewrite(&old, &mask).unwrap().unwrap();
+    let mut expected = written.clone();
+    mask.apply(&mut expected);
+    assert!(decode(&erased).unwrap().1 == expected);
+    assert!(verify(&erased).unwrap().0.has_short_blocks());
+    assert!(
+        secrets_in_head(&erased, &written)
             .iter()
-            .find(|block| block.last.index >= wanted.index)
-            .unwrap();
-        let mut operations = block.decompress(bytes.slice(block.extent())).unwrap();
-        assert_eq!(operations.next_from(wanted.index), Some(Ok(wanted.clone())));
-        assert_eq!(operations.next_from(OperationIndex::MAX), None);
+            .all(|index| !sampled.contains(index))
+    );
+    assert_eq!(rewrite(&erased, &mask), Ok(None));
+
+    let expired = expire(&old, &cutoff("orders/", 4_000))
+        .unwrap()
+        .rewritten
+        .unwrap();
+    let (head, operations) = decode(&expired).unwrap();
+    assert!(head.has_short_blocks() && operations[2].expired_operations == 3_998);
+    assert!(operations[3..] == written[4_000..]);
+    assert_eq!(secrets_in_head(&expired, &written[2..4_000]), []);
+}
+
+#[test]
+fn chunks_of_both_layouts_merge() {
+    let written = events(6_000, 7);
+    let first = chunk(&written[..1_000]).unwrap();
+    let mut second = ChunkBuilder::after(written[999].position(), ChunkLayout::ShortBlocks);
+    for operation in &written[1_000..] {
+        second.push(operation.clone()).unwrap();
+    }
+    let (head, operations) = decode(&merge(&first, &second.finish(7).unwrap()).unwrap().unwrap()).unwrap();
+    assert!(head.has_short_blocks() && operations == written);
+}
+
+#[test]
+fn a_changed_byte_before_the_short_blocks_is_noticed() {
+    let bytes = chunk_in(ChunkLayout::ShortBlocks, &events(4_000, 8)).unwrap();
+    let first_block = verify(&bytes).unwrap().1[0].extent();
+    for at in (0..200).chain((200..first_block.end).step_by(97)) {
+        let mut changed = bytes.to_vec();
+        changed[at] ^= 1;
+        assert!(verify(&changed).is_err(), "byte {at}");
+        assert!(verify(&bytes[..at]).is_err(), "cut at {at}");
     }
 }
 
@@ -125,7 +260,7 @@ fn a_block_with_a_valid_crc_cannot_expand_beyond_its_limit() {
             before: OperationPosition::default(),
             last: orders(1)[0].position(),
         };
-        let bytes = table::encode(7, &[block], &bomb, &ExpiryCutoffs::new());
+        let bytes = table::encode(7, &[block], &bomb, &[], &ExpiryCutoffs::new());
         assert_eq!(decode(&bytes.into()), Err(expected));
     }
 }
@@ -197,7 +332,7 @@ fn holes_join_across_blocks_and_chunks_and_keep_their_cutoffs() {
         }
         push_joining_holes(&mut expected, operation);
     }
-    let mut later = ChunkBuilder::after(written[2_999].position());
+    let mut later = ChunkBuilder::after(written[2_999].position(), ChunkLayout::LongBlocks);
     for operation in &written[3_000..] {
         later.push(operation.clone()).unwrap();
     }

@@ -31,6 +31,7 @@ pub use log::offline::{
     HistoryDirectoryWriter, HistoryForkPoint, OfflineReplicatorLog, OfflineReplicatorLogError,
     RecoveryReexecutionPolicy, TruncateAtForkOutcome, keep_shared,
 };
+pub use log::readable::ReadableChunks;
 pub use log::reader::ReplicatorLogReader;
 pub use log::record::OperationRecord;
 pub use log::recovery::open;

@@ -54,6 +54,8 @@ impl FeatureLevel {
     pub const DERIVED_IDS: Self = Self(NonZeroU8::MIN.saturating_add(6));
     /// The replicated state has the last operation before its level.
     pub const DATED_RAISE: Self = Self(NonZeroU8::MIN.saturating_add(6));
+    /// Chunks may have short blocks and a dictionary.
+    pub const SHORT_BLOCKS: Self = Self(NonZeroU8::MIN.saturating_add(6));
     /// The lowest level at which a cluster serves. A leader below it raises the level before it admits anything.
     pub const SERVED_MIN: Self = Self(NonZeroU8::MIN.saturating_add(5));
     /// The highest level that this version supports.

@@ -39,7 +39,7 @@ pub struct ErasureProgress {
 }
 
 /// The operations of a chunk, which also name its file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChunkRange {
     /// At least 1.
     pub first: OperationIndex,

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use raftlog_chunk::ChunkBuilder;
+use raftlog_chunk::{ChunkBuilder, ChunkLayout};
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition, erasure::TOMBSTONE_DATA};
@@ -64,7 +64,7 @@ fn check(chunk: Vec<u8>) {
         assert_eq!(new_head.last, head.last);
         assert!(new_head.cutoffs.includes(&head.cutoffs));
     }
-    let mut builder = ChunkBuilder::after(head.before);
+    let mut builder = ChunkBuilder::after(head.before, ChunkLayout::LongBlocks);
     builder.carry_cutoffs(&cutoffs);
     for operation in operations.iter().cloned() {
         builder
@@ -101,7 +101,7 @@ pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
         is_erased: true,
         ..operation.clone()
     };
-    let mut builder = ChunkBuilder::after(before);
+    let mut builder = ChunkBuilder::after(before, ChunkLayout::LongBlocks);
     builder.push(operation).expect("it continues the log");
     builder.push(tombstone).expect("it continues the log");
     let chunk = builder.finish(1).expect("it is valid").to_vec();

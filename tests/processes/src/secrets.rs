@@ -5,13 +5,17 @@ use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
 use memchr::memmem;
+use zstd::dict::DecoderDictionary;
 
 /// Each sector of a log begins with a stamp, which may stand in the middle of a secret.
 const SECTOR_BYTES: usize = 512;
 const STAMP_BYTES: usize = 8;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+const DICTIONARY_MAGIC: [u8; 4] = [0x37, 0xa4, 0x30, 0xec];
+/// The head of a chunk has the length of its dictionary here.
+const DICTIONARY_LENGTH_AT: usize = 88;
 
-/// The files under a directory that have the secret: as it is, across sectors, or in a zstd frame. Files may vanish meanwhile.
+/// The files under a directory that have the secret: as it is, across sectors, or in a zstd frame, also one with a dictionary. Files may vanish meanwhile.
 pub fn files_with(directory: &Path, secret: &[u8]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in unless_gone(fs::read_dir(directory))
@@ -43,15 +47,26 @@ fn has(bytes: &[u8], secret: &[u8]) -> bool {
         .chunks(SECTOR_BYTES)
         .filter_map(|sector| sector.get(STAMP_BYTES..))
         .collect();
+    let dictionary = DecoderDictionary::copy(dictionary_of(bytes).unwrap_or_default());
     is_in(bytes)
         || is_in(&payloads.concat())
-        || memmem::find_iter(bytes, &ZSTD_MAGIC).any(|at| is_in(&decompress(&bytes[at..])))
+        || memmem::find_iter(bytes, &ZSTD_MAGIC).any(|at| is_in(&decompress(&bytes[at..], &dictionary)))
+}
+
+fn dictionary_of(file: &[u8]) -> Option<&[u8]> {
+    let is_chunk = file.starts_with(b"rlchunk3") || file.starts_with(b"rlchunk4");
+    let length = file
+        .get(DICTIONARY_LENGTH_AT..)?
+        .first_chunk()
+        .filter(|_| is_chunk)?;
+    let start = memmem::find(file, &DICTIONARY_MAGIC)?;
+    file[start..].get(..u32::from_le_bytes(*length) as usize)
 }
 
 /// Decompresses as much as possible of the zstd frame at the start.
-fn decompress(bytes: &[u8]) -> Vec<u8> {
+fn decompress(bytes: &[u8], dictionary: &DecoderDictionary<'_>) -> Vec<u8> {
     let mut plain = Vec::new();
-    let decoder = zstd::Decoder::with_buffer(bytes).expect("there is memory");
+    let decoder = zstd::Decoder::with_prepared_dictionary(bytes, dictionary).expect("there is memory");
     let _ = decoder.single_frame().read_to_end(&mut plain);
     plain
 }

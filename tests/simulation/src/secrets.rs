@@ -68,12 +68,12 @@ fn in_file(file: DataFileName, content: &[u8]) -> Vec<(DataFileName, String)> {
 /// All bytes of a chunk, with each block expanded. A compressed block leaves out repeated text, so the ends of two secrets may meet
 /// in it, and look like a third.
 fn expanded_parts(chunk: &Bytes) -> Result<Vec<Bytes>, ChunkCorruption> {
-    let (_, blocks) = raftlog_chunk::verify(chunk)?;
+    let (head, blocks) = raftlog_chunk::verify(chunk)?;
     let mut parts = Vec::new();
     let mut end = 0;
     for block in blocks {
         parts.push(chunk.slice(end..block.extent().start));
-        parts.push(block.records(chunk.slice(block.extent()))?);
+        parts.push(block.records(chunk.slice(block.extent()), &head.dictionary)?);
         end = block.extent().end;
     }
     parts.push(chunk.slice(end..));
@@ -99,7 +99,7 @@ fn search(bytes: &[u8], found: &mut BTreeSet<String>) {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_chunk::ChunkBuilder;
+    use raftlog_chunk::{ChunkBuilder, ChunkLayout};
     use raftlog_model::ids::{OperationIndex, Term};
     use raftlog_replicate_log::{LogOperation, OperationPosition};
 
@@ -117,7 +117,7 @@ mod tests {
             expired_operations: 0,
         };
         operation.running_hash = operation.expected_hash(before);
-        let mut builder = ChunkBuilder::after(before);
+        let mut builder = ChunkBuilder::after(before, ChunkLayout::LongBlocks);
         builder.push(operation).unwrap();
         builder.finish(7).unwrap().into()
     }

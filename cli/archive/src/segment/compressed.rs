@@ -8,7 +8,9 @@
 
 use bytes::{Buf as _, Bytes};
 use prost::encoding::encode_varint;
-use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption, record::get_number};
+use raftlog_chunk::{
+    ChunkBlock, ChunkBuilder, ChunkCorruption, ChunkDictionary, ChunkLayout, record::get_number,
+};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
@@ -81,7 +83,7 @@ fn put_chunks(
     out: &mut Vec<u8>,
 ) -> Result<(), ChunkCorruption> {
     let builder_after = |position| {
-        let mut builder = ChunkBuilder::after(position);
+        let mut builder = ChunkBuilder::after(position, ChunkLayout::LongBlocks);
         builder.carry_cutoffs(cutoffs);
         builder
     };
@@ -108,7 +110,10 @@ pub(super) fn expand(head: &ArchiveObjectHeader, body: Bytes) -> Result<ArchiveS
     let mut operations = Vec::with_capacity(received.len());
     let mut times = received.into_iter();
     for CompressedSegmentBlock { block, stored } in &blocks {
-        for (operation, received) in block.decompress(stored.clone())?.zip(&mut times) {
+        for (operation, received) in block
+            .decompress(stored.clone(), &ChunkDictionary::default())?
+            .zip(&mut times)
+        {
             let operation = operation?;
             if operation.attributes.is_some() != (head.format == ArchiveObjectFormat::Attributes) {
                 return Err(corrupt("an operation has another format than its head"));

@@ -12,6 +12,7 @@ pub(crate) mod expiry;
 pub(crate) mod expiry_progress;
 pub(crate) mod identity;
 pub(crate) mod offline;
+pub(crate) mod readable;
 pub(crate) mod reader;
 mod reading;
 pub(crate) mod record;
@@ -27,6 +28,7 @@ pub(crate) mod writing;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_chunk::ChunkLayout;
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
@@ -70,6 +72,8 @@ pub struct ReplicatorLog {
     /// Present once sealing is permitted. Only its end and its promise are current: `chunks` and `erasures` have the rest.
     sealed: Option<SealedHistoryState>,
     sealing: ChunkSealingState,
+    /// The layout of the chunks that sealing begins.
+    layout: ChunkLayout,
     /// See [`sealing`].
     sealing_debt: usize,
     erasures: LogErasureState,
@@ -136,6 +140,7 @@ impl ReplicatorLog {
             chunks,
             sealed: state.sealed,
             sealing: ChunkSealingState::NotBegun,
+            layout: ChunkLayout::LongBlocks,
             sealing_debt: 0,
             erasures: LogErasureState::default(),
             expiry: LogExpiryState::default(),

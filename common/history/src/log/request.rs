@@ -1,5 +1,6 @@
 //! A request to read operations from disk.
 
+use raftlog_chunk::ChunkSelection;
 use raftlog_model::ids::OperationIndex;
 
 /// The purpose of a read from disk, which tells where its result goes. Each purpose has at most one read pending.
@@ -29,4 +30,21 @@ pub(super) struct DiskReadRequest {
     pub(super) first: OperationIndex,
     pub(super) last: OperationIndex,
     pub(super) bytes_max: usize,
+}
+
+impl From<DiskReadRequest> for ChunkSelection {
+    fn from(
+        DiskReadRequest {
+            first,
+            last,
+            bytes_max,
+            ..
+        }: DiskReadRequest,
+    ) -> Self {
+        Self {
+            first,
+            last,
+            bytes_max,
+        }
+    }
 }

@@ -7,11 +7,12 @@
 //! no more while that is too high. Operations that are read back from disk repay only half of their size, so a backlog shrinks under any
 //! load, and yet never stops the writers.
 
-use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
+use raftlog_chunk::{ChunkBuilder, ChunkCorruption, ChunkLayout};
+use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_replicate_log::{ChunkRange, LogOperation, RetainedHistory, RetentionCap};
-use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome};
+use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome, sealed_segment_bytes};
 
 use super::ReplicatorLog;
 use super::compression::{
@@ -28,6 +29,8 @@ pub(super) const STORE_CHUNK: DiskOpId = DiskOpId(u64::MAX - 2);
 const PIECES_PER_SEGMENT: u64 = 4;
 /// A chunk ends when it is half as long as a segment, so that a small volume gets small chunks.
 const CHUNKS_PER_SEGMENT: u64 = 2;
+/// Shorter segments make chunks that are too short for a dictionary.
+const SHORT_BLOCKS_SEGMENT_BYTES_MIN: u64 = 4 << 20;
 /// For each new byte, this many bytes of a backlog are sealed.
 const BACKLOG_PER_NEW_BYTE: usize = 2;
 
@@ -117,6 +120,16 @@ impl ReplicatorLog {
         }
     }
 
+    /// The cluster has committed this feature level, which decides the layout of new chunks.
+    pub fn feature_level_committed(&mut self, level: FeatureLevel) {
+        let has_long_chunks = sealed_segment_bytes(self.compaction.volume_bytes)
+            .min(self.wal.segment_bytes())
+            >= SHORT_BLOCKS_SEGMENT_BYTES_MIN;
+        if level >= FeatureLevel::SHORT_BLOCKS && has_long_chunks {
+            self.layout = ChunkLayout::ShortBlocks;
+        }
+    }
+
     /// Whether the node relies on this log to keep all operations.
     pub fn has_promised(&self) -> bool {
         self.sealed.is_some_and(|sealed| sealed.is_promised)
@@ -179,7 +192,7 @@ impl ReplicatorLog {
             .is_some_and(|durable| durable.last == sealed.last);
         match std::mem::take(&mut self.sealing) {
             ChunkSealingState::NotBegun if self.writing.durable_commit() > sealed.last.index => {
-                self.continue_chunk(Box::new(ChunkBuilder::after(sealed.last)));
+                self.continue_chunk(Box::new(ChunkBuilder::after(sealed.last, self.layout)));
             }
             ChunkSealingState::NotBegun => self.sealing_debt = 0,
             ChunkSealingState::Open(builder) => self.continue_chunk(builder),

@@ -1,6 +1,7 @@
 //! The checked settings of the process.
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use raftlog_access::{ServerAddress, ServerAddresses, ServerSecurity};
 use raftlog_executors::{ExecutorConfig, ExecutorPlacement};
 use raftlog_model::ids::NodeNumber;
 use raftlog_net::address;
+use raftlog_reads::chunks::OPEN_CHUNK_BYTES;
 use raftlog_replicate_log::RetentionCap;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
@@ -22,6 +24,8 @@ const PORT: u16 = 6001;
 const READ_CACHE_BYTES: u64 = 64 << 20;
 /// By default, the read cache takes at most one of this many parts of a memory limit, which may leave little room.
 const READ_CACHE_PARTS: u64 = 16;
+/// Open chunks take at most one of this many file descriptors, which is a quarter of those that the ports leave.
+const DESCRIPTORS_PER_OPEN_CHUNK: u64 = 16;
 
 /// The settings of this replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,11 +108,31 @@ impl ReplicatorConfig {
     }
 
     /// The size of the read cache in a process with this memory limit, in bytes.
-    pub(super) fn read_cache_size(&self, memory_limit: Option<u64>) -> usize {
+    fn read_cache_size(&self, memory_limit: Option<u64>) -> usize {
         let affordable = memory_limit.map_or(u64::MAX, |limit| limit / READ_CACHE_PARTS);
         let bytes = self.read_cache_bytes.unwrap_or(READ_CACHE_BYTES.min(affordable));
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
+
+    /// The caches for reads, of a process that may open this many files.
+    pub(super) fn read_caches(&self, memory_limit: Option<u64>, descriptors: u64) -> ReadCacheSizes {
+        let bytes = self.read_cache_size(memory_limit);
+        let files = usize::try_from(descriptors / DESCRIPTORS_PER_OPEN_CHUNK).unwrap_or(usize::MAX);
+        ReadCacheSizes {
+            operation_bytes: bytes,
+            index_bytes: bytes / 4,
+            open_chunks: NonZeroUsize::new(files.min(bytes / 2 / OPEN_CHUNK_BYTES))
+                .unwrap_or(NonZeroUsize::MIN),
+        }
+    }
+}
+
+/// The limits that follow from `--read-cache-bytes`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReadCacheSizes {
+    pub(super) operation_bytes: usize,
+    pub(super) index_bytes: usize,
+    pub(super) open_chunks: NonZeroUsize,
 }
 
 /// The addresses that decide whether a replicator is in the network.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
@@ -10,10 +11,12 @@ use raftlog_history::{
     OfflineReplicatorLog, RecoveryReexecutionPolicy, ReplicatorLogConfig, TruncateAtForkOutcome, fork,
 };
 use raftlog_process::volume::VolumeMonitor;
+use raftlog_reads::chunks::ChunkReader;
 use raftlog_reads::subjects::oldest_pending_schedule;
+use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::retain_all::{RetainAllSetting, RetainAllWarning};
 use raftlog_storage::{
-    DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileSystemDiskBackend, FilesLostError,
+    DataFileName, DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileSystemDiskBackend, FilesLostError,
     LOCK_WAIT_MAX, StorageOpenError,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -157,20 +160,25 @@ fn core_config(config: &ReplicatorConfig, retain_all: RetainAllSetting) -> Repli
     }
 }
 
-/// Starts the disk thread, which measures the volume whenever the log takes more space. The returned receiver is told if files vanish from
-/// the data directory.
+/// Starts the disk thread, which measures the volume whenever the log takes more space, and has `chunks` close each chunk that it replaces
+/// or removes. The returned receiver is told if files vanish from the data directory.
 pub(super) fn start_disk_thread(
     disk: FileSystemDiskBackend,
     volume: VolumeMonitor,
+    chunks: Arc<ChunkReader>,
 ) -> io::Result<(DiskChannels, oneshot::Receiver<FilesLostError>)> {
     let (completed, completions) = mpsc::channel(DiskThread::QUEUED_OPS_MAX);
     let (report_loss, lost) = oneshot::channel();
     let space = volume.changes();
     let callbacks = DiskCallbacks {
-        executed: move |op: &DiskIoOp, _: Duration| {
-            if matches!(op, DiskIoOp::Create { .. } | DiskIoOp::Fill { .. }) {
-                volume.measure();
+        executed: move |op: &DiskIoOp, _: Duration| match op {
+            DiskIoOp::Create { .. } | DiskIoOp::Fill { .. } => volume.measure(),
+            DiskIoOp::Replace { file, .. } | DiskIoOp::Remove { file } => {
+                if let Some((first, last)) = DataFileName::parse_chunk(&file.to_string()) {
+                    chunks.close(ChunkRange { first, last });
+                }
             }
+            _ => {}
         },
         completed: move |completion: DiskCompletion| match completed.blocking_send(completion) {
             Ok(()) => ControlFlow::Continue(()),

@@ -14,6 +14,7 @@ use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_model::submission::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionContentHash};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
+use raftlog_reads::chunks::ChunkReader;
 use raftlog_reads::committed::{CommittedLog, LogClusterLineage, LogReadError};
 use raftlog_reads::reader::mask_expired;
 use raftlog_reads::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
@@ -127,6 +128,7 @@ pub(super) struct OutboundNodeChannels {
 pub(super) struct ReplicatorCoreHandle {
     requests: mpsc::Sender<ReplicatorCoreRequest>,
     feed: mpsc::Sender<InboundNodeMessage>,
+    chunks: Arc<ChunkReader>,
     commit: watch::Receiver<OperationIndex>,
     last_erasure: watch::Receiver<OperationIndex>,
     cutoffs: watch::Receiver<Arc<ExpiryCutoffs>>,
@@ -150,6 +152,7 @@ pub(super) struct ReplicatorCoreHandle {
 pub(super) struct ReplicatorInbox {
     pub(super) requests: mpsc::Receiver<ReplicatorCoreRequest>,
     pub(super) feed: mpsc::Receiver<InboundNodeMessage>,
+    pub(super) chunks: Arc<ChunkReader>,
     pub(super) commit: watch::Sender<OperationIndex>,
     pub(super) last_erasure: watch::Sender<OperationIndex>,
     pub(super) cutoffs: watch::Sender<Arc<ExpiryCutoffs>>,
@@ -173,6 +176,7 @@ pub(super) struct ReplicatorShutdownError;
 /// Creates both ends for a core with this status, and a receiver for its readiness.
 pub(super) fn channels(
     status: ReplicatorCoreStatus,
+    chunks: Arc<ChunkReader>,
     stopping: CancellationToken,
 ) -> (ReplicatorCoreHandle, ReplicatorInbox, watch::Receiver<bool>) {
     let (requests, request_queue) = mpsc::channel(REQUESTS_MAX);
@@ -192,6 +196,7 @@ pub(super) fn channels(
     let handle = ReplicatorCoreHandle {
         requests,
         feed,
+        chunks: Arc::clone(&chunks),
         commit,
         last_erasure,
         cutoffs,
@@ -211,6 +216,7 @@ pub(super) fn channels(
     let inbox = ReplicatorInbox {
         requests: request_queue,
         feed: feed_queue,
+        chunks,
         commit: commit_sender,
         last_erasure: erasure_sender,
         cutoffs: cutoffs_sender,
@@ -395,12 +401,14 @@ impl ReplicatorCoreHandle {
         &self,
         directory: &Path,
         limits: MemtableLimits,
+        cache_bytes: usize,
     ) -> (SubjectIndex, impl Future<Output = ()> + use<>) {
         let status = self.status();
         let setup = SubjectIndexConfig {
             node: status.node,
             directory: directory.to_owned(),
             limits,
+            cache_bytes,
             commit: status.commit,
             stopping: self.stopping.clone(),
         };
@@ -438,6 +446,9 @@ impl CommittedLog for ReplicatorCoreHandle {
         last: OperationIndex,
         bytes_max: usize,
     ) -> Result<Vec<LogOperation>, LogReadError> {
+        if let Some(operations) = self.chunks.fetch(first, last, bytes_max).await {
+            return Ok(operations);
+        }
         operations(
             first,
             ReplicatorCoreHandle::fetch(self, first, last, bytes_max).await,

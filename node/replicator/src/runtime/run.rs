@@ -10,6 +10,7 @@ use raftlog_net::listener::{self, ConnectionLimiter};
 use raftlog_process::memory;
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
+use raftlog_reads::chunks::ChunkReader;
 use raftlog_reads::committed::CommittedLog as _;
 use raftlog_reads::reader::OperationReader;
 use raftlog_reads::subjects::MemtableLimits;
@@ -24,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
 use tracing::warn;
 
-use super::config::ReplicatorConfig;
+use super::config::{ReadCacheSizes, ReplicatorConfig};
 use super::consumers::{ConsumerControlForwarder, ConsumerRuntime, QueuePoolSize};
 use super::directory::{self, RecoveredCore};
 use super::driver::{ChunkBackgroundTasks, ReplicatorDriver, ReplicatorProgressLoggers};
@@ -95,7 +96,8 @@ fn start(
 ) -> anyhow::Result<(ReplicatorTasks, ShutdownOrder)> {
     let mut registry = Registry::default();
     let (metrics, suppressed) = register_process(config, logging, &mut registry);
-    let connections_max = listener::connections_max(listener::raise_descriptor_limit());
+    let descriptors = listener::raise_descriptor_limit();
+    let connections_max = listener::connections_max(descriptors);
     let watchers = WatcherRegistry::new(config.watchers_max, connections_max);
     watchers.register(&mut registry);
     let connections = ConnectionLimiter::new(connections_max);
@@ -104,14 +106,17 @@ fn start(
     tokio::spawn(guard.clone().watch_files());
 
     let stopping = CancellationToken::new();
-    let (handle, inbox, ready) = handle::channels(core.status(), stopping.clone());
+    let caches = config.read_caches(memory::limit(), descriptors);
+    let chunks = ChunkReader::new(config.data_dir.clone(), caches.open_chunks);
+    chunks.register(&mut registry);
+    let (handle, inbox, ready) = handle::channels(core.status(), Arc::clone(&chunks), stopping.clone());
     let volume = VolumeMonitor::of(&config.data_dir).map_err(|error| {
         anyhow!(
             "cannot measure the volume of {}: {error}",
             config.data_dir.display()
         )
     })?;
-    let readers = LogReaders::start(config, &handle, &volume, &mut registry);
+    let readers = LogReaders::start(config, caches, &handle, &volume, &mut registry);
     listeners
         .announce(config, &core.status())
         .map_err(|error| anyhow!("cannot determine the listening addresses: {error}"))?;
@@ -134,7 +139,7 @@ fn start(
         },
     };
     let executor = ExecutorRuntime::start(setup, &core, &mut registry)?;
-    let (disk, lost_files) = directory::start_disk_thread(disk, volume.clone())
+    let (disk, lost_files) = directory::start_disk_thread(disk, volume.clone(), chunks)
         .map_err(|error| anyhow!("cannot start the disk's thread: {error}"))?;
 
     let shared = ReplicatorGrpcState {
@@ -220,13 +225,15 @@ struct LogReaders {
 impl LogReaders {
     fn start(
         config: &ReplicatorConfig,
+        caches: ReadCacheSizes,
         handle: &ReplicatorCoreHandle,
         volume: &VolumeMonitor,
         registry: &mut Registry,
     ) -> Self {
-        let (index, maintenance) = handle.open_index(&config.data_dir, MemtableLimits::default());
+        let (index, maintenance) =
+            handle.open_index(&config.data_dir, MemtableLimits::default(), caches.index_bytes);
         index.register(registry);
-        let reader = OperationReader::new(handle.clone(), index, config.read_cache_size(memory::limit()));
+        let reader = OperationReader::new(handle.clone(), index, caches.operation_bytes);
         reader.register(registry);
         let pool_size = QueuePoolSize::new(config.open_queues_max, memory::limit(), volume.space().bytes);
         let (consumers, forwarder, serving) =

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 use raftlog_chunk::{ChunkHeader, HEADER_BYTES_MAX, REWRITTEN_BYTES_MAX};
 use raftlog_model::ids::{MemberId, OperationIndex};
@@ -25,10 +26,10 @@ pub struct StoredChunk {
     pub bytes: u64,
 }
 
-/// Chunks without gaps or overlaps, the oldest first.
-#[derive(Debug, Default)]
+/// Chunks without gaps or overlaps, the oldest first. A clone is cheap, and does not see later changes.
+#[derive(Debug, Clone, Default)]
 pub(in crate::log) struct ChunkCatalog {
-    chunks: VecDeque<StoredChunk>,
+    chunks: Arc<VecDeque<StoredChunk>>,
     bytes: u64,
 }
 
@@ -92,6 +93,15 @@ impl ChunkCatalog {
         Ok((row, cutoffs))
     }
 
+    fn chunks_mut(&mut self) -> &mut VecDeque<StoredChunk> {
+        Arc::make_mut(&mut self.chunks)
+    }
+
+    /// Whether this is a clone of the other, and neither has changed since.
+    pub(in crate::log) fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.chunks, &other.chunks)
+    }
+
     fn push_missing(&mut self, after: OperationIndex, last: OperationIndex) {
         if after < last {
             let range = ChunkRange {
@@ -106,14 +116,14 @@ impl ChunkCatalog {
         let adjoins = |last: &StoredChunk| last.range.last + 1 == chunk.range.first;
         assert!(self.chunks.back().is_none_or(adjoins), "chunks leave no gap");
         self.bytes += chunk.bytes;
-        self.chunks.push_back(chunk);
+        self.chunks_mut().push_back(chunk);
     }
 
     /// Notes the new length of a chunk that was replaced.
     pub(super) fn resize(&mut self, range: ChunkRange, bytes: u64) {
         if let Ok(at) = self.chunks.binary_search_by_key(&range, |chunk| chunk.range) {
             self.bytes = self.bytes - self.chunks[at].bytes + bytes;
-            self.chunks[at].bytes = bytes;
+            self.chunks_mut()[at].bytes = bytes;
         }
     }
 
@@ -124,10 +134,10 @@ impl ChunkCatalog {
             self.resize(file.range, file.bytes);
             return Vec::new();
         }
-        let old: Vec<_> = self.chunks.drain(covered.clone()).collect();
+        let old: Vec<_> = self.chunks_mut().drain(covered.clone()).collect();
         self.bytes -= old.iter().map(|chunk| chunk.bytes).sum::<u64>();
         self.bytes += file.bytes;
-        self.chunks.insert(covered.start, file);
+        self.chunks_mut().insert(covered.start, file);
         old.iter().map(|chunk| chunk.range).collect()
     }
 
@@ -173,13 +183,13 @@ impl ChunkCatalog {
         parts.push(file);
         parts.push_missing(file.range.last, self.chunks[replaced.end - 1].range.last);
         self.bytes -= self
-            .chunks
+            .chunks_mut()
             .drain(replaced.clone())
             .map(|chunk| chunk.bytes)
             .sum::<u64>();
         self.bytes += file.bytes;
         for (offset, part) in parts.iter().enumerate() {
-            self.chunks.insert(replaced.start + offset, part);
+            self.chunks_mut().insert(replaced.start + offset, part);
         }
         parts.iter().map(|part| part.range).collect()
     }
@@ -190,7 +200,8 @@ impl ChunkCatalog {
 
     /// Takes the oldest chunk, unless it has an operation after `index`.
     pub(super) fn pop_through(&mut self, index: OperationIndex) -> Option<StoredChunk> {
-        let chunk = self.chunks.pop_front_if(|chunk| chunk.range.last <= index)?;
+        let chunk = *self.chunks.front().filter(|chunk| chunk.range.last <= index)?;
+        self.chunks_mut().pop_front();
         self.bytes -= chunk.bytes;
         Some(chunk)
     }

@@ -7,6 +7,7 @@
 //! that does not know it leaves it alone, and each erasure by that version makes it too old to be loaded.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
@@ -58,6 +59,40 @@ impl ChunkFingerprint {
             first: OperationIndex(self.first),
             last: OperationIndex(self.last),
         }
+    }
+}
+
+/// The files that the manifest lists. A clone is cheap, and does not see later changes.
+#[derive(Debug, Clone, Default)]
+pub(in crate::log) struct CurrentChunkFiles(Arc<BTreeMap<ChunkRange, ChunkFingerprint>>);
+
+impl CurrentChunkFiles {
+    /// The last listed file with an operation of this chunk. It has another range if only one of them was merged.
+    fn get(&self, chunk: ChunkRange) -> Option<ChunkFingerprint> {
+        let latest = ChunkRange {
+            first: chunk.last,
+            last: OperationIndex::MAX,
+        };
+        let (listed, file) = self.0.range(..=latest).next_back()?;
+        (listed.last >= chunk.first).then_some(*file)
+    }
+
+    /// Checks that this is the head of its chunk's current file.
+    pub(in crate::log) fn check(&self, head: &ChunkHeader) -> Result<(), ChunkFileError> {
+        let found = ChunkFingerprint::of(head);
+        match self.get(found.chunk()) {
+            Some(current) if current != found => Err(ChunkFileError::Outdated),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether this is a clone of the other, and neither has changed since.
+    pub(in crate::log) fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    fn listed_mut(&mut self) -> &mut BTreeMap<ChunkRange, ChunkFingerprint> {
+        Arc::make_mut(&mut self.0)
     }
 }
 
@@ -121,7 +156,7 @@ enum ErasureManifestWriteState {
 pub(in crate::log) struct ErasureManifest {
     /// The manifest lists every chunk that the erasures up to this index have replaced. With `None`, it is not stored, and needs an audit.
     complete_through: Option<OperationIndex>,
-    files: BTreeMap<ChunkRange, ChunkFingerprint>,
+    pub(in crate::log) files: CurrentChunkFiles,
     /// The file that is about to replace a listed one. After a crash, the chunk may have either.
     announced: Option<ChunkFingerprint>,
     /// The cutoffs of the announced holes. On a full disk, the state may lack them.
@@ -171,14 +206,9 @@ impl ErasureManifest {
         self.complete_through.is_some()
     }
 
-    /// The last listed file with an operation of this chunk. It has another range if only one of them was merged.
+    /// See [`CurrentChunkFiles::get`].
     pub(super) fn get(&self, chunk: ChunkRange) -> Option<ChunkFingerprint> {
-        let latest = ChunkRange {
-            first: chunk.last,
-            last: OperationIndex::MAX,
-        };
-        let (listed, file) = self.files.range(..=latest).next_back()?;
-        (listed.last >= chunk.first).then_some(*file)
+        self.files.get(chunk)
     }
 
     /// The cutoffs of the holes that were announced in this cluster.
@@ -190,19 +220,15 @@ impl ErasureManifest {
         }
     }
 
-    /// Checks that this is the head of its chunk's current file.
+    /// See [`CurrentChunkFiles::check`].
     pub(super) fn check(&self, head: &ChunkHeader) -> Result<(), ChunkFileError> {
-        let found = ChunkFingerprint::of(head);
-        match self.get(found.chunk()) {
-            Some(current) if current != found => Err(ChunkFileError::Outdated),
-            _ => Ok(()),
-        }
+        self.files.check(head)
     }
 
     /// Makes this file the current one. The next write includes it.
     pub(in crate::log) fn insert(&mut self, file: ChunkFingerprint) {
         while let Some(replaced) = self.get(file.chunk()) {
-            self.files.remove(&replaced.chunk());
+            self.files.listed_mut().remove(&replaced.chunk());
             // If a part of a merged chunk was put back, the files of its other parts stay outdated.
             let before = (replaced.first < file.first).then(|| (replaced.first, file.first - 1));
             let after = (file.last < replaced.last).then(|| (file.last + 1, replaced.last));
@@ -213,20 +239,20 @@ impl ErasureManifest {
                     bytes: 0,
                     crc: 0,
                 };
-                self.files.insert(rest.chunk(), rest);
+                self.files.listed_mut().insert(rest.chunk(), rest);
             }
         }
-        self.files.insert(file.chunk(), file);
+        self.files.listed_mut().insert(file.chunk(), file);
         self.announced = None;
     }
 
     pub(super) fn remove(&mut self, chunk: ChunkRange) {
-        self.files.remove(&chunk);
+        self.files.listed_mut().remove(&chunk);
     }
 
     /// Prepares the replacement of a file, which may begin once the manifest [is stored](Self::is_stored).
     pub(in crate::log) fn announce(&mut self, file: ChunkFingerprint) {
-        if self.is_complete() && self.files.contains_key(&file.chunk()) {
+        if self.is_complete() && self.files.0.contains_key(&file.chunk()) {
             self.announced = Some(file);
             self.needs_write = true;
         }
@@ -290,7 +316,7 @@ impl ErasureManifest {
                 .complete_through
                 .expect("only a complete manifest is written")
                 .0,
-            files: self.files.values().copied().collect(),
+            files: self.files.0.values().copied().collect(),
             announced: self.announced,
             cutoffs: self.cutoffs.encode(),
             cluster: self.cluster.map_or(0, ClusterId::get),

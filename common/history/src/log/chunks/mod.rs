@@ -20,14 +20,14 @@ use raftlog_storage::{DiskBackend, DiskError, DiskIoOp, DiskOpId, DiskOpOutcome,
 
 use super::durable_state::{ReplicatorDurableState, SealedHistoryState};
 use super::request::DiskReadRequest;
-use catalog::ChunkCatalog;
+pub(super) use catalog::ChunkCatalog;
 pub use catalog::StoredChunk;
 pub(super) use catalog::head_of;
 use checks::PendingChunkIntegrityCheck;
 pub(super) use damaged::{ChunkFileError, check_head};
 pub use damaged::{DamagedChunk, file_of};
 pub use decompression::{ChunkDecompressionJob, ChunkDecompressionResult};
-pub(super) use manifest::{ChunkFingerprint, ErasureManifest};
+pub(super) use manifest::{ChunkFingerprint, CurrentChunkFiles, ErasureManifest};
 pub use scrub_schedule::ScrubSchedule;
 use tables::{ChunkBlockIndexCache, ChunkReadStep, ChunkSection};
 use verification::ChunkVerificationProgress;
@@ -222,6 +222,14 @@ impl ChunkStore {
         &self.catalog
     }
 
+    /// The operations from the oldest damaged chunk to the newest.
+    pub(super) fn damaged_range(&self) -> Option<ChunkRange> {
+        Some(ChunkRange {
+            first: self.damaged.keys().next()?.first,
+            last: self.last_damaged()?.last,
+        })
+    }
+
     pub(super) fn last_damaged(&self) -> Option<ChunkRange> {
         self.damaged.keys().next_back().copied()
     }
@@ -269,6 +277,8 @@ impl ChunkStore {
     pub(super) fn remove_files(&mut self, chunks: impl IntoIterator<Item = ChunkRange>) {
         let was_removing = self.is_removing();
         for chunk in chunks {
+            // No later erasure would reach its dictionary.
+            self.tables = ChunkBlockIndexCache::default();
             self.damaged.remove(&chunk);
             self.removals.push_back(chunk);
         }
@@ -401,12 +411,8 @@ impl ChunkStore {
             }
             Ok(ChunkReadStep::Decompress(blocks, stored)) => {
                 let id = self.register(ChunkIoTask::Decompress(read, chunk));
-                self.decompressions.push(ChunkDecompressionJob {
-                    id,
-                    read,
-                    blocks,
-                    stored,
-                });
+                self.decompressions
+                    .push(ChunkDecompressionJob { id, blocks, stored });
                 None
             }
             Err(problem) => Some((read, Err(self.found_damaged(chunk, problem)))),

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use raftlog_chunk::{ChunkBlock, ChunkBlockIndexPage, ChunkCorruption, ChunkHeader, HEADER_BYTES_MAX};
+use raftlog_chunk::{
+    ChunkBlock, ChunkBlockIndexPage, ChunkDictionary, ChunkHeader, ChunkSelection, HEADER_BYTES_MAX,
+    SelectedBlocks,
+};
 use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
 
@@ -12,31 +15,31 @@ use super::damaged::{ChunkFileError, check_head};
 use super::manifest::ErasureManifest;
 use crate::log::request::DiskReadRequest;
 
-/// This many heads stay in memory, and as many pages. Together they take at most 4 MiB.
-const CACHED_MAX: usize = 1_024;
+/// This many heads stay in memory, and as many pages. With their dictionaries, they take at most 4 MiB. These reads are mostly sequential,
+/// because clients read [beside the core](crate::ReadableChunks).
+const CACHED_MAX: usize = 24;
 
 /// The section of a chunk that a read needs next.
 #[derive(Debug)]
 pub(super) enum ChunkSection {
     Head,
-    Page(ChunkBlockIndexPage),
-    /// At least one block. They adjoin.
-    Blocks(Vec<ChunkBlock>),
+    Page(ChunkBlockIndexPage, ChunkDictionary),
+    Blocks(SelectedBlocks),
 }
 
 /// The result of a step.
 pub(super) enum ChunkReadStep {
     Next(ChunkSection),
     /// These blocks have to be expanded from their bytes.
-    Decompress(Vec<ChunkBlock>, Bytes),
+    Decompress(SelectedBlocks, Bytes),
 }
 
 impl ChunkSection {
     pub(super) fn extent(&self) -> Range<usize> {
         match self {
             Self::Head => 0..HEADER_BYTES_MAX,
-            Self::Page(page) => page.extent(),
-            Self::Blocks(blocks) => blocks[0].extent().start..blocks[blocks.len() - 1].extent().end,
+            Self::Page(page, _) => page.extent(),
+            Self::Blocks(blocks) => blocks.extent(),
         }
     }
 }
@@ -44,24 +47,26 @@ impl ChunkSection {
 #[derive(Debug, Default)]
 pub(super) struct ChunkBlockIndexCache {
     heads: FifoCache<ChunkHeader>,
-    pages: FifoCache<Vec<ChunkBlock>>,
+    pages: FifoCache<(Vec<ChunkBlock>, ChunkDictionary)>,
 }
 
 impl ChunkBlockIndexCache {
     /// The first section for this read that is not in memory.
     pub(super) fn first_section(&self, read: DiskReadRequest) -> ChunkSection {
-        let blocks = self
-            .pages
-            .at_or_before(read.first)
-            .and_then(|page| blocks_for(read, page));
-        let head = self
-            .heads
-            .at_or_before(read.first)
-            .filter(|head| read.first <= head.last.index);
-        let page = head.and_then(|head| head.page_of(read.first).ok());
-        blocks
-            .or(page.map(ChunkSection::Page))
-            .unwrap_or(ChunkSection::Head)
+        let of_page = || {
+            let (page, dictionary) = self.pages.at_or_before(read.first)?;
+            let blocks = ChunkSelection::from(read).among(page.iter().copied().map(Ok), dictionary);
+            blocks.ok().map(ChunkSection::Blocks)
+        };
+        let of_head = || {
+            let head = self.heads.at_or_before(read.first);
+            let head = head.filter(|head| read.first <= head.last.index)?;
+            Some(ChunkSection::Page(
+                head.page_of(read.first).ok()?,
+                head.dictionary.clone(),
+            ))
+        };
+        of_page().or_else(of_head).unwrap_or(ChunkSection::Head)
     }
 
     /// Takes the bytes of a section.
@@ -79,33 +84,20 @@ impl ChunkBlockIndexCache {
                 let head = ChunkHeader::decode(&bytes)?;
                 check_head(&head, owner, chunk)?;
                 manifest.check(&head)?;
-                let page = head.page_of(read.first)?;
+                let page = ChunkSection::Page(head.page_of(read.first)?, head.dictionary.clone());
                 self.heads.insert(chunk.first, head);
-                Ok(ChunkReadStep::Next(ChunkSection::Page(page)))
+                Ok(ChunkReadStep::Next(page))
             }
-            ChunkSection::Page(page) => {
-                let blocks = page.decode(&bytes)?;
-                let next = blocks_for(read, &blocks).ok_or(ChunkCorruption::Table)?;
-                self.pages.insert(blocks[0].before.index + 1, blocks);
-                Ok(ChunkReadStep::Next(next))
+            ChunkSection::Page(page, dictionary) => {
+                let blocks: Vec<_> = page.decode(&bytes)?.collect::<Result<_, _>>()?;
+                let next = ChunkSelection::from(read).among(blocks.iter().copied().map(Ok), &dictionary)?;
+                self.pages
+                    .insert(blocks[0].before.index + 1, (blocks, dictionary));
+                Ok(ChunkReadStep::Next(ChunkSection::Blocks(next)))
             }
             ChunkSection::Blocks(blocks) => Ok(ChunkReadStep::Decompress(blocks, bytes)),
         }
     }
-}
-
-/// The blocks that a read needs of a page that begins at or before it; `None` if the page ends before it.
-fn blocks_for(read: DiskReadRequest, page: &[ChunkBlock]) -> Option<ChunkSection> {
-    let mut needed = Vec::new();
-    let mut bytes = 0;
-    for block in page.iter().filter(|block| block.last.index >= read.first) {
-        needed.push(*block);
-        bytes += block.uncompressed_bytes();
-        if bytes >= read.bytes_max || block.last.index >= read.last {
-            break;
-        }
-    }
-    (!needed.is_empty()).then_some(ChunkSection::Blocks(needed))
 }
 
 /// Values by their first operation. The value that was inserted first leaves first.

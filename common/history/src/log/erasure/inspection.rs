@@ -34,7 +34,7 @@ pub(in crate::log) fn inspect(
     let mut has_erased_data = false;
     for block in blocks {
         let mut operations = block
-            .decompress(bytes.slice(block.extent()))?
+            .decompress(bytes.slice(block.extent()), &head.dictionary)?
             .collect::<Result<Vec<_>, _>>()?;
         has_erased_data |= mask.apply(&mut operations);
         has_tombstones |= operations.iter().any(|operation| operation.is_erased);

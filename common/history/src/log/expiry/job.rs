@@ -8,6 +8,9 @@ use raftlog_chunk::ChunkCorruption;
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
+/// This many of the shortest blocks have as many operations as a long one.
+const SHORT_BLOCKS_AT_END: usize = 32;
+
 /// The task of the pass for one chunk.
 #[derive(Debug, Clone)]
 pub(in crate::log) struct ChunkExpiryJob {
@@ -36,9 +39,14 @@ impl ChunkExpiryJob {
     ) -> Result<(Option<Bytes>, ChunkExpiryReport), ChunkCorruption> {
         let (head, blocks) = raftlog_chunk::verify(chunk)?;
         let mut report = ChunkExpiryReport::default();
-        // A cutoff usually enters a chunk long before it has passed it, and the last block is enough to tell.
-        if let Some(block) = blocks.last() {
-            for operation in block.decompress(chunk.slice(block.extent()))? {
+        // A cutoff usually enters a chunk long before it has passed it, and the end of the chunk is enough to tell.
+        let at_end = if head.has_short_blocks() {
+            SHORT_BLOCKS_AT_END
+        } else {
+            1
+        };
+        for block in blocks.iter().rev().take(at_end) {
+            for operation in block.decompress(chunk.slice(block.extent()), &head.dictionary)? {
                 let operation = operation?;
                 if !self.cutoffs.has_expired(operation.index, operation.subject()) {
                     for (prefix, _) in self.cutoffs.matching(operation.subject()) {

@@ -5,7 +5,7 @@ mod shared;
 
 use std::sync::Arc;
 
-use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption};
+use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption, ChunkLayout};
 use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_planted::plant;
 use raftlog_replicate_log::erasure::ErasureSelection;
@@ -135,7 +135,7 @@ impl HistoryDirectoryWriter {
             owner,
             base,
             executed: base,
-            builder: ChunkBuilder::after(base),
+            builder: ChunkBuilder::after(base, ChunkLayout::LongBlocks),
             attributes_from: OperationIndex(0),
             last_time: UnixMicros(0),
             last_erasure: OperationIndex(0),
@@ -299,7 +299,7 @@ impl HistoryDirectoryWriter {
 
     fn store_chunk(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineReplicatorLogError> {
         self.builder.carry_cutoffs(&self.cutoffs);
-        let next = ChunkBuilder::after(self.builder.last());
+        let next = ChunkBuilder::after(self.builder.last(), ChunkLayout::LongBlocks);
         let chunk = UnwrittenChunk::of(std::mem::replace(&mut self.builder, next), self.owner)?;
         disk.execute(&chunk.store())?;
         Ok(())

@@ -6,7 +6,7 @@
 //! All erasures that the old directory has committed are applied to the new one, also those after the fork. So are its cutoffs,
 //! up to the fork.
 
-use raftlog_chunk::ChunkBuilder;
+use raftlog_chunk::{ChunkBuilder, ChunkLayout};
 use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
@@ -147,7 +147,7 @@ fn take_whole_chunks(
         take_chunk(old, new, chunk.range, link)?;
     }
     Ok(HistoryDirectoryWriter {
-        builder: ChunkBuilder::after(end.position),
+        builder: ChunkBuilder::after(end.position, ChunkLayout::LongBlocks),
         last_time: end.time,
         last_erasure: last_erasure(old, end.position.index)?,
         ..HistoryDirectoryWriter::new(old.log.owner(), old.state.base)

@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use raftlog_metrics::gauge_value;
 use raftlog_model::ids::OperationIndex;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::preencoded::PreencodedOperation;
 
@@ -22,6 +23,11 @@ const ENTRY_BYTES: usize = 160;
 const READ_AHEAD_OPERATIONS_MAX: u64 = 96;
 /// The cache counts as full with less free space than this. An eviction leaves less, because no entry is that large.
 const READ_AHEAD_FREE_BYTES_MIN: usize = 512 << 10;
+/// For admissions, the cache counts as full once less than this share of it is free.
+const FREE_DIVISOR: usize = 128;
+/// A full cache takes one of this many operations. An eviction costs about as much as a read of a chunk, and gains nothing for an
+/// operation that is read only once. One that is read often soon gets in.
+const MISSES_PER_ADMISSION: u64 = 16;
 
 raftlog_metrics::declare! {
     struct OperationCacheMetrics {
@@ -69,6 +75,8 @@ struct OperationCacheContents {
     entries: LruCache<OperationIndex, OperationCacheEntry>,
     /// The size of all entries; at most `bytes_max`.
     bytes: usize,
+    /// Its hash chooses the operations that a full cache takes. The count itself would pass over the same ones in a series of equal loads.
+    offers: u64,
 }
 
 impl OperationCacheContents {
@@ -77,6 +85,7 @@ impl OperationCacheContents {
             generation,
             entries: LruCache::unbounded(),
             bytes: 0,
+            offers: 0,
         }
     }
 }
@@ -119,6 +128,14 @@ impl OperationCache {
             None => self.metrics.misses.inc(),
         };
         entry
+    }
+
+    /// Whether the next operation that was missed should be [inserted](Self::insert).
+    pub(super) fn admits(&self) -> bool {
+        let mut contents = self.contents();
+        contents.offers += 1;
+        let has_room = contents.bytes < self.bytes_max - self.bytes_max / FREE_DIVISOR;
+        has_room || xxh3_64(&contents.offers.to_le_bytes()).is_multiple_of(MISSES_PER_ADMISSION)
     }
 
     /// Adds an entry unless its generation is outdated, and evicts the entries that were used least recently.
@@ -186,6 +203,17 @@ mod tests {
         assert_eq!(cache.read_ahead_end(OperationIndex(1)).0, 8);
         cache.insert(generation, OperationIndex(10), OperationCacheEntry::Oversized);
         assert_eq!(cache.read_ahead_end(OperationIndex(1)).0, 1);
+    }
+
+    #[test]
+    fn a_full_cache_admits_few_operations_but_each_of_a_repeated_load() {
+        let cache = OperationCache::new(ENTRY_BYTES);
+        assert!((0..100).all(|_| cache.admits()));
+        let generation = cache.advance(OperationIndex(0), 0);
+        cache.insert(generation, OperationIndex(1), OperationCacheEntry::Oversized);
+        let admitted: Vec<_> = (0..16 * 200).filter(|_| cache.admits()).collect();
+        assert!((100..300).contains(&admitted.len()), "{}", admitted.len());
+        assert!((0..16).all(|place| admitted.iter().any(|offer| offer % 16 == place)));
     }
 
     #[test]

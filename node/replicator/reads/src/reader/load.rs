@@ -348,7 +348,8 @@ impl ReadManyCallContext<'_> {
         } else {
             OperationCacheEntry::Operation(Arc::new(PreencodedOperation::new(operation)))
         };
-        if let Some(generation) = self.generation {
+        let is_worth_it = matches!(entry, OperationCacheEntry::Oversized) || self.reader.cache.admits();
+        if let Some(generation) = self.generation.filter(|_| is_worth_it) {
             self.reader.cache.insert(generation, index, entry.clone());
         }
         entry

@@ -9,6 +9,7 @@ use super::{
     GAP_OPERATIONS_MAX, IndexShutdownError, LogSearchDirection, LogSearchRange, SubjectFilter, SubjectIndex,
     SubjectIndexGap, in_slot,
 };
+use crate::disk_wait::DiskWait;
 
 /// The result of a count, which may end before its range does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +43,7 @@ impl SubjectIndex {
             examined: 0,
             matches: Some(0),
         };
-        let count = move || match shared.visit_part(filter.patterns(), range, counter) {
+        let count = move || match shared.visit_part(filter.patterns(), range, DiskWait::Allowed, counter) {
             Ok(SubjectMatchCounter { range, matches, .. }) => SubjectMatchCountResult {
                 reached: range.at(u64::MAX),
                 matches,

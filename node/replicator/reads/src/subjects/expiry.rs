@@ -12,6 +12,7 @@ use super::files::SubjectIndexFile;
 use super::filter::SubjectPattern;
 use super::format::IndexFileReadError;
 use super::range::{LogSearchDirection, SubjectMatchVisitor};
+use crate::disk_wait::DiskWait;
 
 /// A file is rewritten when all of its operations of a prefix have expired. From this size on, it is also rewritten when half of them
 /// have, because merges let a file span the whole age of a rule.
@@ -72,7 +73,8 @@ impl SubjectIndexFile {
             return Ok(*extent);
         }
         let mut extent = IndexedPrefixExtent::default();
-        self.reader.search(&SubjectPattern::prefix(prefix), &mut extent)?;
+        self.reader
+            .search(&SubjectPattern::prefix(prefix), &mut extent, DiskWait::Allowed)?;
         known.insert(prefix.to_owned(), extent);
         Ok(extent)
     }

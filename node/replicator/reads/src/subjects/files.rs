@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IntoInnerError};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,6 +16,7 @@ use super::format::{
 };
 use super::schedule_keys::is_second_key;
 use super::table::SubjectMemtable;
+use crate::disk_wait::DiskWait;
 
 /// The extension of a file that is being written.
 const INCOMPLETE_EXTENSION: &str = "new";
@@ -48,8 +48,8 @@ impl From<io::Error> for IndexFileWriteError {
 }
 
 impl IndexByteSource for File {
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.read_exact_at(buffer, offset)
+    fn read(&self, offset: u64, buffer: &mut [u8], wait: DiskWait) -> io::Result<()> {
+        wait.read(self, offset, buffer)
     }
 }
 

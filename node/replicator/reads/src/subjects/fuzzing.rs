@@ -13,6 +13,7 @@ use super::format::{
 use super::page::SubjectListPage;
 use super::range::{LogSearchDirection, LogSearchRange, NearestSubjectMatchCollector};
 use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate};
+use crate::disk_wait::DiskWait;
 
 /// A file whose checksums count as correct.
 struct ChecksumSkippingIndexFile<'a>(&'a [u8]);
@@ -20,7 +21,7 @@ struct ChecksumSkippingIndexFile<'a>(&'a [u8]);
 impl IndexByteSource for ChecksumSkippingIndexFile<'_> {
     const HAS_CHECKSUMS: bool = false;
 
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, buffer: &mut [u8], _: DiskWait) -> io::Result<()> {
         let rest = usize::try_from(offset).ok().and_then(|at| self.0.get(at..));
         io::Read::read_exact(&mut rest.unwrap_or_default(), buffer)
     }
@@ -58,7 +59,7 @@ fn read(bytes: &[u8]) -> Result<usize, IndexFileReadError> {
             SubjectPattern::prefix("o"),
         ] {
             let mut nearest = NearestSubjectMatchCollector::new(range, 3);
-            reader.search(&pattern, &mut nearest)?;
+            reader.search(&pattern, &mut nearest, DiskWait::Allowed)?;
             let found = nearest.into_result().indexes.unwrap_or_default();
             assert!(found.iter().all(|index| (first..=last.index).contains(index)));
         }

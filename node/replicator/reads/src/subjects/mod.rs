@@ -2,7 +2,7 @@
 //!
 //! It is a log-structured merge tree. New operations go into a table in memory. A full table becomes an immutable
 //! file (`format`) that is sorted by subject, and consecutive files are merged, so that their number grows with the logarithm of the
-//! history. Nothing of a file stays in memory.
+//! history. Their filters and inner nodes stay in memory, within a budget.
 //!
 //! The table that takes new operations is the **head**. All other tables and the files are **sealed**, and each is a **part**.
 //!
@@ -52,10 +52,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::committed::CommittedLog;
+use crate::disk_wait::DiskWait;
 use expiry::KeptMatchVisitor;
 use files::SubjectIndexFile;
 use filter::SubjectPattern;
-use format::IndexFileReadError;
+use format::{IndexFileReadError, ResidentBudget};
 use parts::{SubjectIndexSegment, SubjectIndexSegmentLocation, SubjectIndexSegments};
 use range::{NearestSubjectMatchCollector, SubjectMatchVisitor};
 use subscriptions::SubjectSubscriptions;
@@ -72,6 +73,8 @@ pub use table::MemtableLimits;
 
 /// Maximum number of searches at a time, and likewise of lookups. Each has a thread.
 const SEARCHES_MAX: usize = 4;
+/// Up to this many subjects are first searched without a change of thread.
+const SUBJECTS_IN_PLACE_MAX: usize = 256;
 /// Maximum number of counts at a time.
 const COUNTS_MAX: usize = 2;
 /// A search reports at most this many operations of a gap, because the gap may be filled while they are read.
@@ -85,6 +88,8 @@ raftlog_metrics::declare! {
         files: Gauge = "raftlog_replicator_subject_index_files",
         /// Size of the files of the index of subjects
         bytes: Gauge = "raftlog_replicator_subject_index_bytes",
+        /// Memory for filters and inner nodes of these files, of at most a quarter of `--read-cache-bytes`
+        cached: Gauge = "raftlog_replicator_subject_index_cache_bytes",
         /// Full tables of the index that wait in memory to be written, of at most 4
         unwritten: Gauge = "raftlog_replicator_subject_index_unwritten_tables",
         /// Operations that have to be indexed again. Meanwhile reads by subject are slower, and conditions may have to wait
@@ -109,6 +114,7 @@ struct SubjectIndexInner {
     node: NodeNumber,
     directory: PathBuf,
     limits: MemtableLimits,
+    resident: Arc<ResidentBudget>,
     log: Box<dyn CommittedLog>,
     stopping: CancellationToken,
     parts: RwLock<SubjectIndexSegments>,
@@ -168,6 +174,8 @@ pub struct SubjectIndexConfig {
     pub directory: PathBuf,
     /// When a table is full.
     pub limits: MemtableLimits,
+    /// The memory for the parts of files that every search needs.
+    pub cache_bytes: usize,
     /// The last operation that earlier processes have left in the log.
     pub commit: OperationPosition,
     /// Cancelled when the process shuts down.
@@ -177,10 +185,12 @@ pub struct SubjectIndexConfig {
 impl SubjectIndex {
     /// The index of `log`, which must not have committed anything in this process yet, and the work that keeps it up to date.
     pub fn open(log: Box<dyn CommittedLog>, setup: SubjectIndexConfig) -> (Self, impl Future<Output = ()>) {
+        let metrics = SubjectIndexMetrics::default();
         let shared = Arc::new(SubjectIndexInner {
             node: setup.node,
             directory: setup.directory,
             limits: setup.limits,
+            resident: ResidentBudget::new(setup.cache_bytes, metrics.cached.clone()),
             log,
             stopping: setup.stopping,
             parts: RwLock::new(SubjectIndexSegments::after(setup.commit)),
@@ -193,7 +203,7 @@ impl SubjectIndex {
             counts: Arc::new(Semaphore::new(COUNTS_MAX)),
             walks: Arc::new(Semaphore::new(1)),
             has_schedules: watch::Sender::new(false),
-            metrics: SubjectIndexMetrics::default(),
+            metrics,
         });
         (Self(Arc::clone(&shared)), shared.maintain(setup.commit.index))
     }
@@ -219,7 +229,7 @@ impl SubjectIndex {
         let shared = Arc::clone(&self.0);
         let filter = filter.clone();
         in_slot(&self.0.searches, move || {
-            shared.search(filter.patterns(), range, count)
+            shared.search(filter.patterns(), range, count, DiskWait::Allowed)
         })
         .await
     }
@@ -237,7 +247,14 @@ impl SubjectIndex {
             .collect();
         let count = patterns.len() as u64;
         self.0.metrics.lookups.inc_by(count);
-        let look_up = move |shared: &SubjectIndexInner| shared.look_up(&patterns);
+        let is_ready = *self.0.loaded.borrow() && *self.0.indexed.borrow() >= through;
+        if is_ready
+            && patterns.len() <= SUBJECTS_IN_PLACE_MAX
+            && let Some(response) = self.0.look_up(&patterns, DiskWait::Forbidden)
+        {
+            return Ok(response);
+        }
+        let look_up = move |shared: &SubjectIndexInner| shared.look_up(&patterns, DiskWait::Allowed);
         let response = self.without_gaps(&self.0.lookups, through, look_up).await;
         if response == Err(SubjectLookupError::TimedOut) {
             self.0.metrics.lookups_late.inc_by(count);
@@ -301,7 +318,11 @@ impl SubjectIndexInner {
     }
 
     /// `None` if a response depends on a gap.
-    fn look_up(&self, patterns: &[(SubjectPattern, OperationIndex)]) -> Option<SubjectLookupResult> {
+    fn look_up(
+        &self,
+        patterns: &[(SubjectPattern, OperationIndex)],
+        wait: DiskWait,
+    ) -> Option<SubjectLookupResult> {
         let through = *self.indexed.borrow();
         let dropped = self.dropped();
         let cutoffs = self.cutoffs();
@@ -315,7 +336,7 @@ impl SubjectIndexInner {
             else {
                 return Some(None);
             };
-            let found = self.search(std::slice::from_ref(pattern), range, 1);
+            let found = self.search(std::slice::from_ref(pattern), range, 1, wait);
             let last = found.indexes?.pop();
             (last.is_some() || found.reached == range.first).then_some(last)
         };
@@ -326,15 +347,22 @@ impl SubjectIndexInner {
         })
     }
 
-    /// Searches one part after another, until it has `count` matches, the range ends, or it meets a gap.
-    fn search(&self, patterns: &[SubjectPattern], range: LogSearchRange, count: usize) -> IndexSearchResult {
-        let mut all = self.search_part(patterns, range, count);
+    /// Searches one part after another, until it has `count` matches, the range ends, or it meets a gap. A file that it may not wait for
+    /// counts as a gap.
+    fn search(
+        &self,
+        patterns: &[SubjectPattern],
+        range: LogSearchRange,
+        count: usize,
+        wait: DiskWait,
+    ) -> IndexSearchResult {
+        let mut all = self.search_part(patterns, range, count, wait);
         while let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
             && let Some(rest) = range.beyond(all.reached)
             && let IndexSearchResult {
                 reached,
                 indexes: Some(more),
-            } = self.search_part(patterns, rest, count - indexes.len())
+            } = self.search_part(patterns, rest, count - indexes.len(), wait)
         {
             indexes.extend(more);
             all.reached = reached;
@@ -348,8 +376,9 @@ impl SubjectIndexInner {
         patterns: &[SubjectPattern],
         range: LogSearchRange,
         count: usize,
+        wait: DiskWait,
     ) -> IndexSearchResult {
-        match self.visit_part(patterns, range, |part| {
+        match self.visit_part(patterns, range, wait, |part| {
             NearestSubjectMatchCollector::new(part, count)
         }) {
             Ok(nearest) => nearest.into_result(),
@@ -365,6 +394,7 @@ impl SubjectIndexInner {
         &self,
         patterns: &[SubjectPattern],
         range: LogSearchRange,
+        wait: DiskWait,
         visitor: impl Fn(LogSearchRange) -> V,
     ) -> Result<V, SubjectIndexGap> {
         let cutoffs = self.cutoffs();
@@ -391,14 +421,18 @@ impl SubjectIndexInner {
             SubjectIndexSegment::Table(table) => return in_table(table),
             SubjectIndexSegment::File(file) => file,
         };
+        file.reader.use_budget(&self.resident);
         let mut visitor = visitor(within(part.first(), part.last()));
         match patterns.iter().try_for_each(|pattern| {
             file.reader.search(
                 pattern,
                 &mut KeptMatchVisitor::new(&mut visitor, pattern, &cutoffs),
+                wait,
             )
         }) {
             Ok(()) => Ok(visitor),
+            // A search that may wait removes the file if it is damaged.
+            Err(_) if wait == DiskWait::Forbidden => Err(gap(part.first(), part.last())),
             Err(damaged) => {
                 self.remove_damaged(file, &damaged);
                 Err(gap(part.first(), part.last()))

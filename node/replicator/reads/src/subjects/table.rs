@@ -10,6 +10,7 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
 use super::filter::SubjectPattern;
+use super::format::BloomFilter;
 use super::page::{LatestSubjectOperation, SubjectListPage};
 use super::range::SubjectMatchVisitor;
 use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate, encode_cursor};
@@ -20,6 +21,8 @@ const SUBJECT_BYTES: usize = 136;
 const INDEX_BYTES: usize = 16;
 /// The memory for a second key, without its bytes.
 const SECOND_KEY_BYTES: usize = 64;
+/// The filter of a table is for this many subjects, which fill a table of the default size. It takes 90 KiB.
+const FILTER_SUBJECTS: u64 = 60_000;
 /// The index skips operations that are known to have no subject. Their size is unknown, but a restart may have to read them, so each
 /// counts as this many bytes of the log.
 const SKIPPED_BYTES: u64 = 64;
@@ -49,6 +52,8 @@ pub(super) struct SubjectMemtable {
     /// Before `first` while the table has no operation.
     pub(super) last: OperationPosition,
     subjects: BTreeMap<Box<[u8]>, SubjectPostingList>,
+    /// Most searches are for a subject that a table lacks. This answers them without a walk through `subjects`.
+    filter: Option<BloomFilter>,
     /// The second keys of the settings of schedules.
     settings: BTreeMap<Box<[u8]>, OperationIndex>,
     /// The second key of the last operation with a cursor. It is below those of settings.
@@ -80,6 +85,7 @@ impl SubjectMemtable {
             first: last.index.saturating_add(1),
             last,
             subjects: BTreeMap::new(),
+            filter: None,
             settings: BTreeMap::new(),
             cursor: None,
             bytes: 0,
@@ -111,6 +117,9 @@ impl SubjectMemtable {
                 last_time: attributes.time,
             };
             self.subjects.insert(subject.into(), operations);
+            self.filter
+                .get_or_insert_with(|| BloomFilter::new(FILTER_SUBJECTS))
+                .add(subject);
             self.bytes += SUBJECT_BYTES + subject.len();
         }
         if subject.starts_with(b"$") {
@@ -208,6 +217,9 @@ impl SubjectMemtable {
     }
 
     pub(super) fn search(&self, pattern: &SubjectPattern, visitor: &mut impl SubjectMatchVisitor) {
+        if !pattern.is_prefix && !self.filter.as_ref().is_some_and(|it| it.may_have(&pattern.text)) {
+            return;
+        }
         let from = (Bound::Included(&*pattern.text), Bound::Unbounded);
         for (subject, operations) in self.subjects.range::<[u8], _>(from) {
             if !pattern.matches(subject) || !visitor.wants(self.first, self.last.index) {

@@ -230,6 +230,11 @@ impl ReplicatorCore {
         self.link.feature_level
     }
 
+    /// See [`ReplicatorLog::readable_chunks`].
+    pub fn readable_chunks(&self) -> Option<raftlog_history::ReadableChunks> {
+        self.log.readable_chunks()
+    }
+
     /// How far the erasures are applied to the files.
     pub fn erasure(&self) -> ErasureProgress {
         self.log.erasure_progress()

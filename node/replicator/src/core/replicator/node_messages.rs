@@ -214,6 +214,9 @@ impl ReplicatorCore {
 
     fn set_feature_level(&mut self, level: Option<FeatureLevel>) {
         self.link.feature_level = level;
+        if let Some(level) = level {
+            self.log.feature_level_committed(level);
+        }
         self.execution.set_feature_level(level);
     }
 

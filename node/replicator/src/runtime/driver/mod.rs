@@ -413,6 +413,7 @@ impl ReplicatorDriver {
         // The watches of archivers have to learn of a raise before they can read an operation that follows it.
         publish(&self.inbox.feature_level, self.core.feature_level());
         // Caches have to learn of an erasure or a cutoff before anybody learns of its commit.
+        self.inbox.chunks.update(self.core.readable_chunks());
         let erasure = self.core.erasure();
         publish(&self.inbox.last_erasure, erasure.last);
         publish(&self.inbox.cutoffs, Arc::clone(self.core.cutoffs()));
@@ -623,6 +624,7 @@ impl ReplicatorDriver {
 
     /// Publishes the status of the core.
     fn publish(&mut self) {
+        self.inbox.chunks.update(self.core.readable_chunks());
         let status = self.core.status();
         let commit = status.commit.index;
         let ready = status.readiness.ready;

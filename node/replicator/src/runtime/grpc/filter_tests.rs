@@ -1,6 +1,8 @@
 //! Reads and watches with a filter that take long. The clock is simulated.
 
 use std::future::poll_fn;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,6 +13,7 @@ use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_proto::v1::operation_log_server::OperationLog as _;
 use raftlog_proto::v1::{ReadRequest, ReadResponse, WatchRequest, WatchResponse};
+use raftlog_reads::chunks::ChunkReader;
 use raftlog_reads::reader::OperationReader;
 use raftlog_reads::subjects::{MemtableLimits, SubjectIndex};
 use raftlog_replicate_log::LogOperation;
@@ -78,7 +81,11 @@ fn run_process(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&
         );
         let mut status = core.unwrap().status();
         status.commit = log.last().map_or_default(LogOperation::position);
-        let (handle, mut inbox, _) = handle::channels(status, CancellationToken::new());
+        let (handle, mut inbox, _) = handle::channels(
+            status,
+            ChunkReader::new(PathBuf::new(), NonZeroUsize::MIN),
+            CancellationToken::new(),
+        );
         let requests = std::mem::replace(&mut inbox.requests, mpsc::channel(1).1);
         let log = Arc::new(Mutex::new(log));
         tokio::spawn(serve(requests, Arc::clone(&log), delay));
@@ -86,7 +93,7 @@ fn run_process(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&
             bytes: 16 << 10,
             log_bytes: 32 << 10,
         };
-        let (index, upkeep) = handle.open_index(directory.path(), limits);
+        let (index, upkeep) = handle.open_index(directory.path(), limits, 0);
         let process = FilteredReadFixture {
             log,
             inbox,

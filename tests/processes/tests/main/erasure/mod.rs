@@ -6,6 +6,8 @@ mod backups;
 mod members;
 mod requests;
 mod schedules;
+#[cfg(target_os = "linux")]
+mod short_blocks;
 mod watches;
 
 use std::path::{Path, PathBuf};

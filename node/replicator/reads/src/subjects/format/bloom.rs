@@ -14,7 +14,7 @@ const BIT_NUMBER_BITS: usize = 9;
 const BIT_NUMBER_MASK: u128 = (1 << BIT_NUMBER_BITS) - 1;
 
 /// The number of blocks for a number of subjects.
-pub(super) fn blocks(subjects: u64) -> u64 {
+fn blocks(subjects: u64) -> u64 {
     subjects.div_ceil(SUBJECTS_PER_BLOCK).clamp(1, BLOCKS_MAX)
 }
 
@@ -31,7 +31,7 @@ impl BloomProbe {
         Self { block, bits: hash }
     }
 
-    pub(super) fn set(&self, block: &mut [u8; BLOCK_BYTES]) {
+    fn set(&self, block: &mut [u8; BLOCK_BYTES]) {
         for (byte, mask) in self.bits() {
             block[byte] |= mask;
         }
@@ -47,5 +47,40 @@ impl BloomProbe {
                 usize::try_from((self.bits >> (BIT_NUMBER_BITS * number)) & BIT_NUMBER_MASK).expect("9 bits");
             (bit / 8, 1 << (bit % 8))
         })
+    }
+}
+
+/// A whole filter in memory.
+#[derive(Debug)]
+pub(in crate::subjects) struct BloomFilter(Vec<[u8; BLOCK_BYTES]>);
+
+impl BloomFilter {
+    /// An empty filter for about this many subjects.
+    pub(in crate::subjects) fn new(subjects: u64) -> Self {
+        Self(vec![
+            [0; BLOCK_BYTES];
+            usize::try_from(blocks(subjects))
+                .expect("the blocks are bounded")
+        ])
+    }
+
+    pub(in crate::subjects) fn add(&mut self, subject: &[u8]) {
+        let (probe, block) = self.probe(subject);
+        probe.set(&mut self.0[block]);
+    }
+
+    pub(in crate::subjects) fn may_have(&self, subject: &[u8]) -> bool {
+        let (probe, block) = self.probe(subject);
+        probe.is_set(&self.0[block])
+    }
+
+    pub(super) fn blocks(&self) -> &[[u8; BLOCK_BYTES]] {
+        &self.0
+    }
+
+    fn probe(&self, subject: &[u8]) -> (BloomProbe, usize) {
+        let probe = BloomProbe::new(subject, self.0.len() as u64);
+        let block = usize::try_from(probe.block).expect("it is below the length");
+        (probe, block)
     }
 }

@@ -19,6 +19,7 @@
 mod bloom;
 mod node;
 mod reader;
+mod resident;
 mod times;
 mod writer;
 
@@ -30,7 +31,9 @@ use raftlog_replicate_log::OperationPosition;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(super) use bloom::BloomFilter;
 pub(super) use reader::{IndexByteSource, IndexFileReader};
+pub(super) use resident::ResidentBudget;
 pub(super) use writer::IndexFileWriter;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"subject1");

@@ -1,6 +1,6 @@
 //! The nodes of the tree.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use prost::encoding::{decode_varint, encode_varint};
 use raftlog_model::ids::OperationIndex;
@@ -8,6 +8,7 @@ use raftlog_time::UnixMicros;
 
 use super::times::BTreeLeafTimestamps;
 use super::{IndexBlockExtent, IndexFileReadError};
+use crate::subjects::filter::SubjectPattern;
 use crate::subjects::schedule_keys::KEY_BYTES_MAX;
 
 /// A node is full once it, or its block of times, reaches this size.
@@ -128,6 +129,78 @@ impl BTreeNodeReader {
         self.consumed = self.bytes.len() - rest.len();
         Ok(Some(numbers))
     }
+}
+
+/// A node above the leaves, decoded for a binary search.
+#[derive(Debug, Default)]
+pub(super) struct BTreeInnerNode {
+    subjects: Vec<u8>,
+    /// Each child, after the place of its last subject in `subjects`.
+    children: Vec<(Range<usize>, BTreeChildRef)>,
+    /// The number of bytes with which all these subjects begin.
+    shared: usize,
+    /// The [`abbreviation`] of each. A search among them touches far less memory.
+    abbreviations: Vec<u32>,
+}
+
+impl BTreeInnerNode {
+    pub(super) fn decode(mut reader: BTreeNodeReader) -> Result<Self, IndexFileReadError> {
+        let mut node = Self::default();
+        while let Some(child) = reader.next_child()? {
+            let start = node.subjects.len();
+            node.subjects.extend_from_slice(&reader.subject);
+            node.children.push((start..node.subjects.len(), child));
+        }
+        let subject = |(place, _): &(Range<usize>, _)| &node.subjects[place.clone()];
+        let [first, last] =
+            [node.children.first(), node.children.last()].map(|child| child.map_or(&[][..], subject));
+        node.shared = first
+            .iter()
+            .zip(last)
+            .take_while(|(one, other)| one == other)
+            .count();
+        node.abbreviations = node
+            .children
+            .iter()
+            .map(|child| abbreviation(subject(child), node.shared))
+            .collect();
+        node.subjects.shrink_to_fit();
+        node.children.shrink_to_fit();
+        Ok(node)
+    }
+
+    /// The memory that it takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.subjects.len() + size_of_val(&self.children[..]) + size_of_val(&self.abbreviations[..])
+    }
+
+    /// The children that may have a match, in ascending order.
+    pub(super) fn children_for(&self, pattern: &SubjectPattern) -> Vec<BTreeChildRef> {
+        let subject = |place: &Range<usize>| &self.subjects[place.clone()];
+        let mut undecided = 0..self.children.len();
+        if pattern.text.starts_with(&self.subjects[..self.shared]) {
+            let own = abbreviation(&pattern.text, self.shared);
+            let start = self.abbreviations.partition_point(|other| *other < own);
+            undecided = start..start + self.abbreviations[start..].partition_point(|other| *other == own);
+        }
+        let before = undecided.start
+            + self.children[undecided].partition_point(|(last, _)| *subject(last) < *pattern.text);
+        let rest = &self.children[before..];
+        let ending_in_match = rest
+            .iter()
+            .take_while(|(last, _)| pattern.matches(subject(last)))
+            .count();
+        rest.iter()
+            .take(ending_in_match + 1)
+            .map(|(_, child)| *child)
+            .collect()
+    }
+}
+
+/// The four bytes after a shared beginning, as a number. If those of two subjects differ, they are ordered as the subjects are.
+fn abbreviation(subject: &[u8], shared: usize) -> u32 {
+    let rest = subject.get(shared..).unwrap_or_default();
+    u32::from_be_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)))
 }
 
 fn length(from: &mut &[u8]) -> Result<usize, IndexFileReadError> {

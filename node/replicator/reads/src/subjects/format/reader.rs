@@ -1,19 +1,22 @@
-//! Reads a file. Only the footer stays in memory, and every block is checked whenever it is read.
+//! Reads a file. Every block is checked whenever it is read. The footer stays in memory, and so may [some other parts](super::resident).
 
 use std::cmp::Ordering;
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::bloom::BloomProbe;
-use super::node::{BTreeNodeReader, NODE_BYTES_MAX, TIMES_BYTES_MAX};
+use super::node::{BTreeInnerNode, BTreeNodeReader, NODE_BYTES_MAX, TIMES_BYTES_MAX};
+use super::resident::{ResidentBudget, ResidentParts};
 use super::times::{BTreeLeafTimestamps, LENGTH_BYTES};
 use super::{
     CHECKSUM_BYTES, FOOTER_BYTES, IndexBlockExtent, IndexFileCoverage, IndexFileFooter, IndexFileReadError,
     checksum,
 };
+use crate::disk_wait::DiskWait;
 use crate::subjects::filter::SubjectPattern;
 use crate::subjects::page::{LatestSubjectOperation, SubjectListPage};
 use crate::subjects::range::{LogSearchDirection, SubjectMatchVisitor};
@@ -25,6 +28,8 @@ const NODES_MIN: usize = 32;
 const NODES_PER_SUBJECT: usize = 2;
 /// Asking the filter about more subjects than this costs more than reading their leaf.
 const PROBES_PER_LEAF_MAX: usize = 3;
+/// The filter becomes resident in pages of this many blocks.
+const FILTER_PAGE_BLOCKS: u64 = 256;
 
 /// The bytes of a file.
 pub(in crate::subjects) trait IndexByteSource {
@@ -32,7 +37,7 @@ pub(in crate::subjects) trait IndexByteSource {
     const HAS_CHECKSUMS: bool = true;
 
     /// Fills the whole buffer.
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    fn read(&self, offset: u64, buffer: &mut [u8], wait: DiskWait) -> io::Result<()>;
 }
 
 /// An open file.
@@ -41,6 +46,7 @@ pub(in crate::subjects) struct IndexFileReader<S> {
     source: S,
     bytes: u64,
     footer: IndexFileFooter,
+    resident: ResidentParts,
 }
 
 impl<S: IndexByteSource> IndexFileReader<S> {
@@ -51,12 +57,13 @@ impl<S: IndexByteSource> IndexFileReader<S> {
             offset: offset.ok_or(IndexFileReadError::Invalid("length"))?,
             length: FOOTER_BYTES,
         };
-        let footer = IndexFileFooter::decode(&block(&source, at, 0)?, at.offset)
+        let footer = IndexFileFooter::decode(&block(&source, at, 0, DiskWait::Allowed)?, at.offset)
             .ok_or(IndexFileReadError::Invalid("footer"))?;
         Ok(Self {
             source,
             bytes,
             footer,
+            resident: ResidentParts::default(),
         })
     }
 
@@ -74,14 +81,20 @@ impl<S: IndexByteSource> IndexFileReader<S> {
         self.footer.subjects
     }
 
+    /// Lets parts of the file stay in memory from now on.
+    pub(in crate::subjects) fn use_budget(&self, budget: &Arc<ResidentBudget>) {
+        self.resident.budget.get_or_init(|| Arc::clone(budget));
+    }
+
     pub(in crate::subjects) fn search(
         &self,
         pattern: &SubjectPattern,
         visitor: &mut impl SubjectMatchVisitor,
+        wait: DiskWait,
     ) -> Result<(), IndexFileReadError> {
-        if pattern.is_prefix || self.may_have(&pattern.text)? {
-            self.walk()
-                .search(self.footer.root, self.footer.height, pattern, visitor)?;
+        if pattern.is_prefix || self.may_have(&pattern.text, wait)? {
+            let mut walk = BTreeWalk { wait, ..self.walk() };
+            walk.search(self.footer.root, self.footer.height, pattern, visitor)?;
         }
         Ok(())
     }
@@ -130,7 +143,9 @@ impl<S: IndexByteSource> IndexFileReader<S> {
     ) -> Result<bool, IndexFileReadError> {
         let uses_filter = height == 0 && candidates.len() <= PROBES_PER_LEAF_MAX;
         for candidate in candidates {
-            if candidate.depends_on(highest) && (!uses_filter || self.may_have(&candidate.subject)?) {
+            if candidate.depends_on(highest)
+                && (!uses_filter || self.may_have(&candidate.subject, DiskWait::Allowed)?)
+            {
                 return Ok(true);
             }
         }
@@ -150,15 +165,37 @@ impl<S: IndexByteSource> IndexFileReader<S> {
         Ok(entries)
     }
 
-    fn may_have(&self, subject: &[u8]) -> Result<bool, IndexFileReadError> {
+    fn may_have(&self, subject: &[u8], wait: DiskWait) -> Result<bool, IndexFileReadError> {
         let probe = BloomProbe::new(subject, self.footer.filter_blocks);
-        let at = self.footer.filter_block(probe.block);
-        let block = self.block(at.expect("the footer was checked"))?;
-        Ok(probe.is_set(block.first_chunk().expect("a whole block was read")))
+        let is_set = |block: &[u8]| probe.is_set(block.first_chunk().expect("a whole block was read"));
+        let extent_of = |block| self.footer.filter_block(block).expect("the footer was checked");
+        let at = extent_of(probe.block);
+        let first = probe.block - probe.block % FILTER_PAGE_BLOCKS;
+        let start = extent_of(first).offset;
+        let within_page = |offset: u64| usize::try_from(offset - start).expect("a few KiB");
+        if let Some(page) = self.resident.filter_pages.get(start) {
+            return Ok(is_set(&page[within_page(at.offset)..]));
+        }
+        let blocks = first..self.footer.filter_blocks.min(first + FILTER_PAGE_BLOCKS);
+        let page_bytes = within_page(extent_of(blocks.end).offset);
+        if !self.resident.has_room(page_bytes) {
+            return Ok(is_set(&self.block(at, wait)?));
+        }
+        let mut page = vec![0; page_bytes];
+        self.source.read(start, &mut page, wait)?;
+        for block in blocks.map(extent_of) {
+            let bytes =
+                &page[within_page(block.offset)..within_page(block.offset + block.length + CHECKSUM_BYTES)];
+            check::<S>(bytes, block, self.footer.coverage.seed(block.offset))?;
+        }
+        let page = Arc::new(page);
+        self.resident
+            .offer(&self.resident.filter_pages, start, &page, page_bytes);
+        Ok(is_set(&page[within_page(at.offset)..]))
     }
 
-    fn block(&self, at: IndexBlockExtent) -> Result<Vec<u8>, IndexFileReadError> {
-        block(&self.source, at, self.footer.coverage.seed(at.offset))
+    fn block(&self, at: IndexBlockExtent, wait: DiskWait) -> Result<Vec<u8>, IndexFileReadError> {
+        block(&self.source, at, self.footer.coverage.seed(at.offset), wait)
     }
 
     /// The times of the leaf at this offset. Damaged times cannot be told from absent times, and the log has them too.
@@ -166,7 +203,7 @@ impl<S: IndexByteSource> IndexFileReader<S> {
         let longest = (TIMES_BYTES_MAX + LENGTH_BYTES) as u64 + CHECKSUM_BYTES;
         let offset = leaf.saturating_sub(longest);
         let mut before = vec![0; usize::try_from(leaf - offset).expect("a few KiB")];
-        self.source.read(offset, &mut before)?;
+        self.source.read(offset, &mut before, DiskWait::Allowed)?;
         let checked = || {
             let (rest, length) = before.split_last_chunk()?;
             let (rest, found) = rest.split_last_chunk()?;
@@ -183,6 +220,7 @@ impl<S: IndexByteSource> IndexFileReader<S> {
             reader: self,
             bytes_left: self.bytes,
             nodes: 0,
+            wait: DiskWait::Allowed,
         }
     }
 }
@@ -191,18 +229,29 @@ fn block<S: IndexByteSource>(
     source: &S,
     at: IndexBlockExtent,
     seed: u64,
+    wait: DiskWait,
 ) -> Result<Vec<u8>, IndexFileReadError> {
     if at.length > NODE_BYTES_MAX {
         return Err(IndexFileReadError::Invalid("length of a block"));
     }
     let mut bytes = vec![0; usize::try_from(at.length + CHECKSUM_BYTES).expect("a few KiB")];
-    source.read(at.offset, &mut bytes)?;
+    source.read(at.offset, &mut bytes, wait)?;
+    let length = check::<S>(&bytes, at, seed)?;
+    bytes.truncate(length);
+    Ok(bytes)
+}
+
+/// Checks a block with its checksum, and returns the length of its content.
+fn check<S: IndexByteSource>(
+    bytes: &[u8],
+    at: IndexBlockExtent,
+    seed: u64,
+) -> Result<usize, IndexFileReadError> {
     let (content, found) = bytes.split_last_chunk().expect("a checksum was read");
     if S::HAS_CHECKSUMS && *found != checksum(content, seed) {
         return Err(IndexFileReadError::Checksum(at.offset));
     }
-    bytes.truncate(content.len());
-    Ok(bytes)
+    Ok(content.len())
 }
 
 /// One pass through the tree.
@@ -212,15 +261,34 @@ struct BTreeWalk<'a, S> {
     bytes_left: u64,
     /// The number of nodes that were read.
     nodes: usize,
+    wait: DiskWait,
 }
 
 impl<S: IndexByteSource> BTreeWalk<'_, S> {
     fn node(&mut self, at: IndexBlockExtent) -> Result<BTreeNodeReader, IndexFileReadError> {
-        let bytes = self.reader.block(at)?;
-        let left = self.bytes_left.checked_sub(at.length + CHECKSUM_BYTES);
+        let bytes = self.reader.block(at, self.wait)?;
+        self.count(at)?;
+        Ok(BTreeNodeReader::new(bytes))
+    }
+
+    fn count(&mut self, node: IndexBlockExtent) -> Result<(), IndexFileReadError> {
+        let left = self
+            .bytes_left
+            .checked_sub(node.length.saturating_add(CHECKSUM_BYTES));
         self.bytes_left = left.ok_or(IndexFileReadError::Invalid("tree"))?;
         self.nodes += 1;
-        Ok(BTreeNodeReader::new(bytes))
+        Ok(())
+    }
+
+    fn inner_node(&mut self, at: IndexBlockExtent) -> Result<Arc<BTreeInnerNode>, IndexFileReadError> {
+        let resident = &self.reader.resident;
+        if let Some(node) = resident.nodes.get(at.offset) {
+            self.count(at)?;
+            return Ok(node);
+        }
+        let node = Arc::new(BTreeInnerNode::decode(self.node(at)?)?);
+        resident.offer(&resident.nodes, at.offset, &node, node.bytes());
+        Ok(node)
     }
 
     fn visit_keys(
@@ -321,8 +389,8 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
         pattern: &SubjectPattern,
         visitor: &mut impl SubjectMatchVisitor,
     ) -> Result<(), IndexFileReadError> {
-        let mut node = self.node(at)?;
         let Some(below) = height.checked_sub(1) else {
+            let mut node = self.node(at)?;
             while let Some(index) = node.next_operation()? {
                 if *node.subject < *pattern.text {
                     continue;
@@ -336,16 +404,7 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
             }
             return Ok(());
         };
-        let mut children = Vec::new();
-        while let Some(child) = node.next_child()? {
-            if *node.subject < *pattern.text {
-                continue;
-            }
-            children.push(child);
-            if !pattern.matches(&node.subject) {
-                break;
-            }
-        }
+        let mut children = self.inner_node(at)?.children_for(pattern);
         // The nearest operations of a subject come first, and rule out its other children.
         if visitor.direction() == LogSearchDirection::Backward {
             children.reverse();

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::bloom::{self, BLOCK_BYTES, BloomProbe};
+use super::bloom::BloomFilter;
 use super::node::{BTreeChildRef, BTreeNodeBuilder};
 use super::{CHECKSUM_BYTES, IndexBlockExtent, IndexFileCoverage, IndexFileFooter, checksum};
 use crate::subjects::schedule_keys::is_second_key;
@@ -17,7 +17,7 @@ pub(in crate::subjects) struct IndexFileWriter<W> {
     offset: u64,
     /// The leaf first.
     levels: Vec<BTreeNodeBuilder>,
-    filter: Vec<[u8; BLOCK_BYTES]>,
+    filter: BloomFilter,
     subjects: u64,
     /// The subject of the last entry.
     subject: Vec<u8>,
@@ -31,7 +31,7 @@ impl<W: Write> IndexFileWriter<W> {
             coverage,
             offset: 0,
             levels: vec![BTreeNodeBuilder::default()],
-            filter: (0..bloom::blocks(subjects)).map(|_| [0; BLOCK_BYTES]).collect(),
+            filter: BloomFilter::new(subjects),
             subjects: 0,
             subject: Vec::new(),
         }
@@ -45,8 +45,7 @@ impl<W: Write> IndexFileWriter<W> {
         time: Option<UnixMicros>,
     ) -> io::Result<()> {
         if subject != self.subject && !is_second_key(subject) {
-            let probe = BloomProbe::new(subject, self.filter.len() as u64);
-            probe.set(&mut self.filter[usize::try_from(probe.block).expect("the filter is in memory")]);
+            self.filter.add(subject);
             self.subjects += 1;
             subject.clone_into(&mut self.subject);
         }
@@ -71,10 +70,10 @@ impl<W: Write> IndexFileWriter<W> {
             subjects: self.subjects,
             height: height as u64,
             root: self.node(&root)?,
-            filter_blocks: self.filter.len() as u64,
+            filter_blocks: self.filter.blocks().len() as u64,
         };
-        for block in std::mem::take(&mut self.filter) {
-            self.block(&block)?;
+        for block in std::mem::replace(&mut self.filter, BloomFilter::new(0)).blocks() {
+            self.block(block)?;
         }
         let footer = footer.encode();
         self.out.write_all(&footer)?;

@@ -9,6 +9,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::{IndexSearchCase, any_subject, append, filter};
+use crate::disk_wait::DiskWait;
 use crate::subjects::format::{
     IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
 };
@@ -20,7 +21,7 @@ use crate::subjects::{IndexSearchResult, LogSearchDirection, LogSearchRange, Sub
 pub(super) struct ReadCountingIndexFile<'a>(pub(super) &'a [u8], pub(super) &'a Cell<usize>);
 
 impl IndexByteSource for ReadCountingIndexFile<'_> {
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, buffer: &mut [u8], _: DiskWait) -> io::Result<()> {
         self.1.set(self.1.get() + 1);
         let mut rest = self.0.get(usize::try_from(offset).unwrap()..).unwrap_or_default();
         io::Read::read_exact(&mut rest, buffer)
@@ -55,7 +56,7 @@ fn search(
     let reader = IndexFileReader::open(ReadCountingIndexFile(file, &reads), file.len() as u64)?;
     let mut nearest = NearestSubjectMatchCollector::new(range, count);
     for pattern in filter.patterns() {
-        reader.search(pattern, &mut nearest)?;
+        reader.search(pattern, &mut nearest, DiskWait::Allowed)?;
     }
     Ok((nearest.into_result(), reads.get() - 1))
 }

@@ -96,6 +96,7 @@ pub(super) fn run_process(
             published: published.clone(),
         };
         let setup = SubjectIndexConfig {
+            cache_bytes: 4 << 10,
             node: 1,
             directory: directory.to_owned(),
             limits: LIMITS,

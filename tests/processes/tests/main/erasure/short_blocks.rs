@@ -1,0 +1,83 @@
+//! Loads read chunks through open files and dictionaries, which must not outlast an erasure.
+
+use std::fs;
+
+use processes::cluster::TestCluster;
+use processes::secrets::files_with;
+use processes::{api, events};
+use raftlog_proto::v1::ReadRequest;
+
+use super::{SECRET, SUBJECT, append, append_secret, assert_no_secret, erasable, erase, wait_until_done};
+use crate::sealed_history::chunks;
+
+fn order(number: u64, note: &str) -> String {
+    let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    format!(
+        r#"{{"id":"{id:016x}","note":"{note}","padding":"{:>900}"}}"#,
+        id % 1_000
+    )
+}
+
+async fn load(cluster: &TestCluster, subject: &str) -> Vec<String> {
+    let request = ReadRequest {
+        subjects: vec![subject.to_owned()],
+        ..ReadRequest::default()
+    };
+    let loaded = events::read(&mut api::operation_log(cluster.address(1)), request).await;
+    let data = loaded.unwrap().0.into_iter().map(|it| it.data.to_vec());
+    data.map(|data| String::from_utf8(data).unwrap()).collect()
+}
+
+/// The chunks that the replicator has open, as the kernel names them.
+fn open_chunks(cluster: &mut TestCluster) -> Vec<String> {
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", cluster.replicator(1).process().id()));
+    let targets = descriptors
+        .unwrap()
+        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+    let names = targets.map(|target| target.display().to_string());
+    names.filter(|name| name.contains("/chunk-")).collect()
+}
+
+#[test_support::test]
+async fn neither_a_dictionary_nor_an_open_file_keeps_erased_data() {
+    let mut cluster = TestCluster::start(erasable(1)).await;
+    // Every fifth event has the secret, so the dictionary learns it.
+    for batch in 0..8 {
+        let events: Vec<_> = (batch * 200..(batch + 1) * 200)
+            .map(|number| match number % 5 {
+                0 if number < 1_000 => ("customers/8".to_owned(), order(number, SECRET)),
+                _ => (format!("orders/{number}"), order(number, "kept")),
+            })
+            .collect();
+        let events: Vec<_> = events
+            .iter()
+            .map(|(subject, data)| (&**subject, &**data))
+            .collect();
+        append(&cluster, events::request([events::submission(&events, &[])])).await;
+    }
+    // The pass of an erasure seals all events before it.
+    append_secret(&cluster).await;
+    erase(&cluster, &[]).await;
+    wait_until_done(&cluster).await;
+    let directory = cluster.replicator(1).directory().to_owned();
+    let first = chunks(&mut cluster, 1).remove(0);
+    assert!(fs::read(&first).unwrap().starts_with(b"rlchunk3"));
+    assert!(files_with(&directory, order(995, SECRET).as_bytes()).contains(&first));
+
+    assert_eq!(load(&cluster, SUBJECT).await, ["erased"]);
+    assert_eq!(load(&cluster, "customers/8").await[199], order(995, SECRET));
+    assert!(!open_chunks(&mut cluster).is_empty());
+
+    let erased = cluster
+        .raftctl(&["erase", "--subject", "customers/8", "--yes"])
+        .await;
+    erased.expect(0, &[]);
+    assert_eq!(load(&cluster, "customers/8").await, ["erased"; 200]);
+    wait_until_done(&cluster).await;
+    let open = open_chunks(&mut cluster);
+    assert!(open.iter().all(|name| !name.ends_with("(deleted)")), "{open:?}");
+    assert_no_secret(&directory);
+    assert!(fs::read(&first).unwrap().starts_with(b"rlchunk3"));
+    assert_eq!(load(&cluster, "customers/8").await, ["erased"; 200]);
+    assert_eq!(load(&cluster, "orders/996").await, [order(996, "kept")]);
+}
