@@ -43,12 +43,12 @@ const fn row(
 pub static TABLE: &[GrpcMethodAccessSpec] = {
     use LimitedClientAccess::{Nothing, OwnConsumers, OwnSubjects, PublicStatus};
     &[
-        row("Operations/Append", OwnSubjects, &["POST /v1/operations", "POST /v1/submissions", "POST /v1/cloudevents", "PUT /v1/schedules", "DELETE /v1/schedules"]),
-        row("Operations/OpenSession", OwnSubjects, &[]),
+        row("Operations/Append", OwnSubjects, &["POST /v1/operations", "POST /v1/submissions", "POST /v1/appends", "POST /v1/cloudevents", "PUT /v1/schedules", "DELETE /v1/schedules"]),
+        row("Operations/OpenSession", OwnSubjects, &["POST /v1/sessions"]),
         row("Operations/GetStatus", PublicStatus, &["GET /v1/status", "GET /openapi.json", "GET /"]),
         row("OperationLog/Watch", OwnSubjects, &["GET /v1/operations"]),
         row("OperationLog/Read", OwnSubjects, &["GET /v1/operations", "GET /v1/operations/{index}"]),
-        row("OperationLog/ReadMany", OwnSubjects, &[]),
+        row("OperationLog/ReadMany", OwnSubjects, &["POST /v1/reads"]),
         row("OperationLog/ListSubjects", OwnSubjects, &["GET /v1/subjects", "GET /v1/schedules"]),
         row("OperationLog/GetLogStatus", OwnSubjects, &[]),
         row("Consumers/Pull", OwnConsumers, &["POST /v1/consumers/{name}/pull"]),

@@ -5,12 +5,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_access::{AuthorizedReadScope, CallerIdentity};
+use raftlog_access::{AuthorizedReadScope, CallerIdentity, ReadAuthorizer};
 use raftlog_http_api::{HttpApiBackend, HttpCaller, ReplicatorReadBackend};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::{self, StreamSlot};
+use raftlog_proto::v1;
 use raftlog_proto::v1::{consumer_answer, consumer_call};
-use raftlog_proto::{error, reason, v1};
 use raftlog_trace::{Kind, Span, TraceContext};
 use tokio::time::Instant;
 use tonic::body::Body;
@@ -20,6 +20,7 @@ use crate::grpc::consumers::ConsumerRouter;
 use crate::grpc::erasures::ErasureService;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::origin::RequestCallerInfo;
+use crate::grpc::submit::AppendRpcRequest;
 use crate::grpc::traced;
 use crate::relay::LogReadRelay;
 use crate::telemetry::probe::NodeMonitoringEndpoints;
@@ -37,21 +38,30 @@ impl HttpApiBackend for NodeHttpBackend {
     async fn append(
         &self,
         client: HttpCaller<'_>,
-        submission: v1::AppendSubmission,
-        wait_for: v1::WaitFor,
+        request: v1::AppendRequest,
         timeout: Duration,
-    ) -> Result<v1::SubmissionOutcome, Status> {
+    ) -> Result<Vec<v1::SubmissionOutcome>, Status> {
         let span = span(client);
         let context = span.as_ref().map(|span| span.context().clone());
-        let submitting = pin!(self.submit(client, submission, wait_for, timeout));
+        let submitting = pin!(self.submit(client, request, timeout));
         let appended = raftlog_trace::scope(context, submitting).await;
         match (span, &appended) {
             (None, _) => {}
-            (Some(span), Ok(outcome)) if outcome.error_reason.is_empty() => span.succeed(),
-            (Some(span), Ok(outcome)) => span.fail(&outcome.error_reason),
+            (Some(span), Ok(response)) => match &response.outcomes[..] {
+                [only] if !only.error_reason.is_empty() => span.fail(&only.error_reason),
+                _ => span.succeed(),
+            },
             (Some(span), Err(status)) => traced::fail(span, status),
         }
-        appended
+        appended.map(|response| response.outcomes)
+    }
+
+    async fn open_session(
+        &self,
+        client: HttpCaller<'_>,
+        timeout: Duration,
+    ) -> Result<v1::OpenSessionResponse, Status> {
+        self.submit(client, v1::OpenSessionRequest {}, timeout).await
     }
 
     async fn query(&self, request: v1::QueryRequest, timeout: Duration) -> Result<v1::QueryResponse, Status> {
@@ -127,6 +137,15 @@ impl ReplicatorReadBackend for LogReadRelay {
         self.read_body(visibility, slot, request, None).await
     }
 
+    async fn read_many(
+        &self,
+        slot: &Arc<StreamSlot>,
+        client: &ReadAuthorizer,
+        reads: Vec<v1::ReadRequest>,
+    ) -> Result<Body, Status> {
+        self.read_many_body(client, Arc::clone(slot), reads).await
+    }
+
     async fn watch(
         &self,
         slot: &Arc<StreamSlot>,
@@ -155,27 +174,17 @@ impl NodeHttpBackend {
         Ok(origin)
     }
 
-    async fn submit(
+    async fn submit<C: AppendRpcRequest>(
         &self,
         client: HttpCaller<'_>,
-        submission: v1::AppendSubmission,
-        wait_for: v1::WaitFor,
+        call: C,
         timeout: Duration,
-    ) -> Result<v1::SubmissionOutcome, Status> {
+    ) -> Result<C::Response, Status> {
         let service = &self.operations;
-        service.log("Append");
+        service.log(C::METHOD);
         let origin = self.origin(client, timeout)?;
-        let append = v1::AppendRequest {
-            submissions: vec![submission],
-            wait_for: wait_for.into(),
-            ..Default::default()
-        };
-        let status = match service.submit(append, &origin).await {
-            Ok(mut response) => return response.outcomes.pop().ok_or_else(no_outcome),
-            Err(status) => status,
-        };
-        service.metrics.rejected(&status);
-        Err(status)
+        let response = service.submit(call, &origin).await;
+        response.inspect_err(|status| service.metrics.rejected(status))
     }
 }
 
@@ -189,11 +198,6 @@ fn request<T>(message: T, client: HttpCaller<'_>) -> Request<T> {
         request.extensions_mut().insert(Arc::clone(limits));
     }
     request
-}
-
-fn no_outcome() -> Status {
-    let message = "the leader has answered without an outcome, so that is unknown";
-    error::status(tonic::Code::Aborted, reason::FORWARD_BROKEN, message)
 }
 
 /// The span of a request that may change something.

@@ -37,9 +37,12 @@ This is a node of the Raft Log Replicator. This port serves gRPC, and these requ
 
 POST /v1/operations        append the body; ?subject=S&unchanged_since=N&wait=executed
 POST /v1/submissions       append several operations as a whole, in JSON
+POST /v1/appends           append many independent submissions: {\"submissions\": [...]}
+POST /v1/sessions          open a session, in which these can be repeated
 POST /v1/cloudevents       append a CloudEvent, in binary or structured mode
 GET  /v1/operations        read them; ?from=N&since=TIME&subject=S&prefix=P, and follow=true or page=true
 GET  /v1/operations/INDEX  the bytes of one operation
+POST /v1/reads             read many subjects, each by itself: {\"reads\": [{\"subjects\": [S]}]}
 GET  /v1/subjects          list the subjects with their latest operations; ?prefix=P&after=S&data=true
 POST /v1/query             query the executor
 POST /v1/erasures          erase operations: {\"subjects\": [S], \"through\": INDEX}
@@ -118,7 +121,7 @@ impl HttpApi {
             .get_or_create(&HttpStatusLabel { code })
             .inc();
         let headers = response.headers_mut();
-        if asked != HttpRequestKind::Submission {
+        if !asked.appends() {
             headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store"));
         }
@@ -173,6 +176,8 @@ fn request_kind(request: &Request) -> HttpRequestKind {
     ];
     if submissions.iter().any(|route| route.matches(request)) {
         HttpRequestKind::Submission
+    } else if endpoints::APPEND_MANY.route.matches(request) {
+        HttpRequestKind::Submissions
     } else if endpoints::READ_OPERATIONS.route.matches(request) {
         read::request_kind(request.uri(), request.headers())
     } else {
@@ -208,6 +213,9 @@ fn routes() -> Vec<RouteWithHandler> {
         bind(&endpoints::READ_OPERATION.route, read::operation),
         bind(&endpoints::APPEND_SUBMISSION.route, submit::submission),
         bind(&endpoints::APPEND_CLOUD_EVENT.route, submit::cloud_event),
+        bind(&endpoints::APPEND_MANY.route, submit::many::append),
+        bind(&endpoints::OPEN_SESSION.route, submit::many::open_session),
+        bind(&endpoints::READ_MANY.route, read::many::read),
         bind(&endpoints::LIST_SUBJECTS.route, read::subjects::list),
         bind(&endpoints::SET_SCHEDULE.route, submit::schedule::set),
         bind(&endpoints::CANCEL_SCHEDULE.route, submit::schedule::cancel),

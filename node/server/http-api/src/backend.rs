@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use raftlog_access::{AuthorizedReadScope, CallerIdentity, PrefixAccessLimits};
+use raftlog_access::{AuthorizedReadScope, CallerIdentity, PrefixAccessLimits, ReadAuthorizer};
 use raftlog_net::budget::{self, MemoryBudgetReservation};
 use raftlog_net::streams::{StreamSlot, StreamSlotKind};
 use raftlog_proto::v1::{self, consumer_answer, consumer_call};
@@ -15,14 +15,20 @@ use tonic::body::Body;
 /// The services of a node. Their errors are those of gRPC.
 #[tonic::async_trait]
 pub trait HttpApiBackend: Send + Sync {
-    /// Appends a submission, as `Append` does.
+    /// Appends independent submissions, as `Append` does.
     async fn append(
         &self,
         client: HttpCaller<'_>,
-        submission: v1::AppendSubmission,
-        wait_for: v1::WaitFor,
+        request: v1::AppendRequest,
         timeout: Duration,
-    ) -> Result<v1::SubmissionOutcome, Status>;
+    ) -> Result<Vec<v1::SubmissionOutcome>, Status>;
+
+    /// Opens a session, as `OpenSession` does.
+    async fn open_session(
+        &self,
+        client: HttpCaller<'_>,
+        timeout: Duration,
+    ) -> Result<v1::OpenSessionResponse, Status>;
 
     /// Queries the executor, as `Query` does.
     async fn query(&self, request: v1::QueryRequest, timeout: Duration) -> Result<v1::QueryResponse, Status>;
@@ -91,6 +97,14 @@ pub trait ReplicatorReadBackend: Send + Sync {
         slot: &Arc<StreamSlot>,
         visibility: AuthorizedReadScope,
         request: &v1::ReadRequest,
+    ) -> Result<Body, Status>;
+
+    /// The body of the gRPC response to `ReadMany`. It checks the client's permission for each read.
+    async fn read_many(
+        &self,
+        slot: &Arc<StreamSlot>,
+        client: &ReadAuthorizer,
+        reads: Vec<v1::ReadRequest>,
     ) -> Result<Body, Status>;
 
     /// The body of the gRPC response to `Watch`.

@@ -33,7 +33,10 @@ pub fn request(data: &[u8]) -> usize {
     ];
     let (head, ()) = request.into_parts();
     let submissions = submit::fuzz(&head, Bytes::copy_from_slice(rest));
-    let accepted = pages.into_iter().chain(submissions).chain([read::fuzz(&head)]);
+    let accepted = pages
+        .into_iter()
+        .chain(submissions)
+        .chain([read::fuzz(&head, Bytes::copy_from_slice(rest))]);
     let accepted = accepted.chain([consumers::fuzz(&head, &Bytes::copy_from_slice(rest))]);
     accepted.filter(|is_accepted| *is_accepted).count()
 }

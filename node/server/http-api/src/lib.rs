@@ -5,10 +5,11 @@
 //!   `http2` guards their bodies.
 //! - `model` declares the endpoints with their parameters and bodies. `openapi` generates `openapi.json` from it.
 //! - `api` has the steps of every request, and the routes. `cors` rejects web pages that the `settings` do not list.
-//! - `submit`, `read`, `query` and `consumers` are the requests. They share `parameters`, `body`, `strict`, `events`, `json` and
-//!   `problem`, and their `shared` state has the budgets that bound the memory of slow clients.
+//! - `submit`, `read`, `query` and `consumers` are the requests. They share `parameters`, `body`, `strict`, `items`, `attachments`,
+//!   `events`, `json` and `problem`, and their `shared` state has the budgets that bound the memory of slow clients.
 
 mod api;
+mod attachments;
 mod backend;
 mod body;
 mod consumers;
@@ -18,6 +19,7 @@ mod events;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod http2;
+mod items;
 mod json;
 mod layer;
 mod metrics;

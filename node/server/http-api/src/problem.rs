@@ -35,11 +35,19 @@ pub(crate) struct HttpProblem {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum HttpRequestKind {
     Submission,
+    /// A request with independent submissions, or one of them.
+    Submissions,
     EventStream {
         /// The ID after which it is to resume.
         last_id: Option<String>,
     },
     Other,
+}
+
+impl HttpRequestKind {
+    pub(crate) fn appends(&self) -> bool {
+        matches!(self, Self::Submission | Self::Submissions)
+    }
 }
 
 impl HttpProblem {
@@ -77,9 +85,10 @@ impl HttpProblem {
             | reason::CONDITION_TOO_OLD
             | reason::WRONG_CLUSTER
             | reason::OTHER_PAST
+            | reason::SESSION_EXPIRED
             | reason::SEQUENCE_FORGOTTEN => StatusCode::GONE,
             reason::CONDITION_FAILED => StatusCode::PRECONDITION_FAILED,
-            reason::IDEMPOTENCY_KEY_REUSED => StatusCode::UNPROCESSABLE_ENTITY,
+            reason::IDEMPOTENCY_KEY_REUSED | reason::SEQUENCE_REUSED => StatusCode::UNPROCESSABLE_ENTITY,
             reason::BACKPRESSURE => StatusCode::TOO_MANY_REQUESTS,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
@@ -104,7 +113,7 @@ impl HttpProblem {
     /// The status of the problem for this kind of request. An event stream reports a temporary problem as an event with the status 200
     /// instead.
     pub(crate) fn status_for(&self, asked: &HttpRequestKind) -> StatusCode {
-        if *asked == HttpRequestKind::Submission && self.is_uncertain {
+        if asked.appends() && self.is_uncertain {
             StatusCode::GATEWAY_TIMEOUT
         } else {
             self.status
@@ -116,7 +125,7 @@ impl HttpProblem {
     }
 
     /// The body, with its members sorted by name.
-    fn document(&self, asked: &HttpRequestKind) -> Value {
+    pub(crate) fn document(&self, asked: &HttpRequestKind) -> Value {
         let status = self.status_for(asked);
         let metadata = self.metadata.iter().map(|(name, value)| {
             let index = value
@@ -127,17 +136,15 @@ impl HttpProblem {
         });
         let mut metadata: BTreeMap<_, _> = metadata.collect();
         let mut detail = self.detail.clone();
-        let appended = match asked {
-            HttpRequestKind::Submission if self.is_uncertain => {
-                detail.push_str(" (over HTTP: the same Idempotency-Key)");
-                Some(FailedAppendOutcome::Unknown)
-            }
-            HttpRequestKind::Submission if self.reason == reason::SEQUENCE_FORGOTTEN => {
-                Some(FailedAppendOutcome::Unknown)
-            }
-            HttpRequestKind::Submission => Some(FailedAppendOutcome::No),
-            HttpRequestKind::EventStream { .. } | HttpRequestKind::Other => None,
-        };
+        if *asked == HttpRequestKind::Submission && self.is_uncertain {
+            detail.push_str(" (over HTTP: the same Idempotency-Key)");
+        }
+        let is_unknown = self.is_uncertain || self.reason == reason::SEQUENCE_FORGOTTEN;
+        let appended = asked.appends().then_some(if is_unknown {
+            FailedAppendOutcome::Unknown
+        } else {
+            FailedAppendOutcome::No
+        });
         json!(HttpProblemDetailsJson {
             r#type: "about:blank",
             title: status.canonical_reason().unwrap_or_default(),

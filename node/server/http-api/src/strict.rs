@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 
 use crate::problem::{HttpProblem, quoted};
 
@@ -16,12 +17,36 @@ use crate::problem::{HttpProblem, quoted};
 pub(crate) fn parse<T: DeserializeOwned>(body: Bytes, expected: &str) -> Result<T, HttpProblem> {
     let parsed = serde_json::from_slice(raftlog_text::without_mark(&body));
     drop(body);
+    understood(parsed, "the body", expected)
+}
+
+fn understood<T>(
+    parsed: serde_json::Result<StrictJsonObject<T>>,
+    what: &str,
+    expected: &str,
+) -> Result<T, HttpProblem> {
     match parsed {
         Ok(StrictJsonObject(value)) => Ok(value),
         Err(error) => Err(HttpProblem::invalid(format!(
-            "the body is not {expected}: {}",
+            "{what} is not {expected}: {}",
             quoted(&error.to_string())
         ))),
+    }
+}
+
+/// An object in a list, which is parsed by itself, so that a mistake in it fails no other.
+pub(crate) struct UnparsedJsonItem<T>(Box<RawValue>, PhantomData<T>);
+
+impl<T: DeserializeOwned> UnparsedJsonItem<T> {
+    /// `expected` describes a valid item.
+    pub(crate) fn parse(self, expected: &str) -> Result<T, HttpProblem> {
+        understood(serde_json::from_str(self.0.get()), "the item", expected)
+    }
+}
+
+impl<'de, T> Deserialize<'de> for UnparsedJsonItem<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self(Box::deserialize(deserializer)?, PhantomData))
     }
 }
 

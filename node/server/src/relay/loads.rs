@@ -91,7 +91,7 @@ impl RelayedReadBatcher {
 
 impl LogReadRelay {
     /// The body of the response to a client's `ReadMany`. Only the loads that the client may make reach the replicator.
-    pub(super) async fn read_many_body(
+    pub(crate) async fn read_many_body(
         &self,
         client: &ReadAuthorizer,
         slot: Arc<StreamSlot>,

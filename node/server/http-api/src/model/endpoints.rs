@@ -1,8 +1,9 @@
 //! All endpoints. A new parameter goes last, because generated clients take their arguments in this order.
 
 use axum::http::Method;
-use raftlog_proto::{MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, QUERY_BYTES_MAX};
+use raftlog_proto::{MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, QUERY_BYTES_MAX, READ_MANY_REQUEST_BYTES_MAX};
 
+use super::appends::{AppendOutcomeListJson, AppendsRequestBody, OpenedSessionJson};
 use super::consumer_requests::{
     AckRequestBody, DeclareConsumerBody, DropRequestBody, PullRequestBody, RedeliverRequestBody,
     ResetRequestBody, RetryRequestBody,
@@ -14,6 +15,7 @@ use super::consumer_responses::{
 use super::erasures::{CommittedErasureJson, EraseRequestBody, ErasureProgressJson};
 use super::operations::{OperationPageJson, SubjectPageJson};
 use super::parameters;
+use super::reads::{ReadOutcomeListJson, ReadsRequestBody};
 use super::route::{ApiRoute, OpenApiDocumentBody, RawBytesBody, TypedApiRoute};
 use super::schedules::{ScheduleCancellationJson, SchedulePageJson, ScheduleReceiptJson};
 use super::status::PromisedStatusJson;
@@ -94,6 +96,38 @@ pub(crate) static APPEND_SUBMISSION: TypedApiRoute<SubmissionRequestBody, Append
         ],
         // A body in JSON may be longer than its operations, because a byte takes up to six there.
         body_max: MESSAGE_BYTES_MAX,
+    });
+
+pub(crate) static APPEND_MANY: TypedApiRoute<AppendsRequestBody, AppendOutcomeListJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/appends",
+        rpc: "/raftlog.v1.Operations/Append",
+        parameters: &[
+            &parameters::WAIT_FOR,
+            &parameters::TIMEOUT,
+            &parameters::KEEP_TRACE_CONTEXT,
+        ],
+        body_max: MESSAGE_BYTES_MAX,
+    });
+
+pub(crate) static OPEN_SESSION: TypedApiRoute<(), OpenedSessionJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/sessions",
+        rpc: "/raftlog.v1.Operations/OpenSession",
+        parameters: &[&parameters::TIMEOUT],
+        body_max: 0,
+    });
+
+pub(crate) static READ_MANY: TypedApiRoute<ReadsRequestBody, ReadOutcomeListJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/reads",
+        rpc: "/raftlog.v1.OperationLog/ReadMany",
+        parameters: &[],
+        // A read is longer in JSON than in Protobuf, so the call stays within its own limit.
+        body_max: READ_MANY_REQUEST_BYTES_MAX,
     });
 
 pub(crate) static APPEND_CLOUD_EVENT: TypedApiRoute<CloudEventBody, AppendedOperationJson<'static>> =

@@ -8,6 +8,7 @@ use raftlog_proto::v1::LoggedOperation;
 use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 
+use crate::attachments::DataPlacement;
 use crate::json::{self, Base64Json, TimestampJson};
 #[cfg(test)]
 use crate::openapi::schemas;
@@ -47,7 +48,15 @@ pub(crate) struct LoggedOperationJson<'a> {
 
 impl<'a> LoggedOperationJson<'a> {
     pub(crate) fn of(operation: &'a LoggedOperation) -> Self {
-        let (data, data_base64) = json::text_or_base64(&operation.data);
+        Self::placed(operation, DataPlacement::InJson)
+    }
+
+    /// For [`DataPlacement::Attached`], the caller has to write the attachment.
+    pub(crate) fn placed(operation: &'a LoggedOperation, placement: DataPlacement) -> Self {
+        let (data, data_base64) = match placement {
+            DataPlacement::InJson => json::text_or_base64(&operation.data),
+            DataPlacement::Attached => (None, None),
+        };
         Self {
             id: None,
             index: operation.index,

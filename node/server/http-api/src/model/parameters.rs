@@ -122,8 +122,8 @@ pub(crate) const FOLLOW: ApiParameter<FlagParameter> = ApiParameter::query(
 pub(crate) const PAGE: ApiParameter<FlagParameter> = ApiParameter::query(
     "page",
     FlagParameter,
-    "Respond with one JSON document of at most 1,000 operations and about 4 MiB, whatever Accept \
-     says. Not together with follow.",
+    "Respond with one JSON document of at most 1,000 operations and about 4 MiB, also if Accept \
+     asks for lines or events. Not together with follow.",
 );
 
 pub(crate) const SKIP_EXPIRED: ApiParameter<FlagParameter> = ApiParameter::query(

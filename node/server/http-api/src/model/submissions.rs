@@ -17,17 +17,20 @@ pub(crate) const HEADERS_MAX: usize = 32;
 /// Maximum number of members of a structured event. It is more than the subject, the headers and the data of an operation can take.
 const EVENT_MEMBERS_MAX: usize = 64;
 
+pub(crate) type OperationListJson = BoundedJsonArray<StrictJsonObject<NewOperationJson>, OPERATIONS_MAX>;
+pub(crate) type ConditionListJson = BoundedJsonArray<StrictJsonObject<AppendConditionJson>, CONDITIONS_MAX>;
+
 /// Operations that are appended atomically, if all conditions hold.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "Submission"))]
 pub(crate) struct SubmissionRequestBody {
     #[cfg_attr(test, schemars(length(min = 1)))]
-    pub(crate) operations: BoundedJsonArray<StrictJsonObject<NewOperationJson>, OPERATIONS_MAX>,
-    pub(crate) conditions: Option<BoundedJsonArray<StrictJsonObject<AppendConditionJson>, CONDITIONS_MAX>>,
+    pub(crate) operations: OperationListJson,
+    pub(crate) conditions: Option<ConditionListJson>,
 }
 
-/// An operation to append. Has either data or `data_base64`, unless it cancels a schedule.
+/// An operation to append. Has one of data, `data_base64` and `data_attachment`, unless it cancels a schedule.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "SubmittedOperation"))]
@@ -41,6 +44,8 @@ pub(crate) struct NewOperationJson {
     #[cfg_attr(test, schemars(with = "Option<schemas::HeadersSchema>"))]
     pub(crate) headers: Option<BoundedJsonMap<String, HEADERS_MAX>>,
     pub(crate) schedule: Option<StrictJsonObject<ScheduleChangeJson>>,
+    /// Only in POST /v1/appends with attachments: the position of the attachment that has the data, from 0 on.
+    pub(crate) data_attachment: Option<usize>,
 }
 
 /// Holds if no operation with the subject has an index above `unchanged_since`.

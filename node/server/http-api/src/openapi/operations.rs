@@ -9,6 +9,7 @@ const FOR_OWNER: &str = "Needs the permissions consume and read, and is only for
 
 pub(super) fn describe(api: &mut OpenApiBuilder) {
     describe_log(api);
+    describe_many(api);
     describe_schedules(api);
     describe_consumers(api);
     describe_erasures(api);
@@ -137,6 +138,41 @@ fn describe_log(api: &mut OpenApiBuilder) {
             "The last operation that was executed when the executor responded.",
         )
         .problems(&[problems::NOT_COMMITTED, problems::GONE, problems::UNAVAILABLE]);
+}
+
+fn describe_many(api: &mut OpenApiBuilder) {
+    api.operation(&endpoints::READ_MANY, "readMany")
+        .summary("Read many subjects, each by itself")
+        .description(
+            "Needs the permission read. A read that is invalid or fails has a problem as its outcome, and \
+            does not affect the others. If Accept names application/vnd.raftlog.attachments, the data \
+            come as attachments, as the manual describes.",
+        )
+        .body_description("At most 128 KiB.")
+        .response(200, "An outcome for each read.")
+        .problems(&[problems::UNAVAILABLE]);
+    api.operation(&endpoints::APPEND_MANY, "appendMany")
+        .summary("Append many independent submissions")
+        .description(
+            "Needs the permission submit. A submission that is invalid or fails has a problem as its \
+            outcome, and does not affect the others. A status other than 200 applies to all. With the \
+            Content-Type application/vnd.raftlog.attachments, the body has attachments, as the manual \
+            describes.",
+        )
+        .body_description(
+            "At most 4 MiB of data, subjects and headers, and 65,536 operations, headers and conditions, in \
+            at most 8 MiB. Each submission has at most 1 MiB.",
+        )
+        .response(200, "An outcome for each submission. Check each for a problem.")
+        .problems(&[problems::UNAVAILABLE, problems::OUTCOMES_UNKNOWN]);
+    api.operation(&endpoints::OPEN_SESSION, "openSession")
+        .summary("Open a session")
+        .description(
+            "Needs the permission submit. In a session, POST /v1/appends appends each sequence once. It \
+            needs no closing. Once the cluster has evicted it, its submissions fail with SESSION_EXPIRED.",
+        )
+        .response(200, "The session is open.")
+        .problems(&[problems::UNAVAILABLE]);
 }
 
 fn describe_schedules(api: &mut OpenApiBuilder) {

@@ -90,6 +90,11 @@ pub(super) const OUTCOME_UNKNOWN: OpenApiErrorResponse = problem(
     "OutcomeUnknown",
     "The outcome is unknown. Repeat the request with the same Idempotency-Key.",
 );
+pub(super) const OUTCOMES_UNKNOWN: OpenApiErrorResponse = problem(
+    504,
+    "OutcomesUnknown",
+    "The outcomes are unknown. Repeat the request with the same session and sequences, or the same keys.",
+);
 pub(super) const CHANGE_UNKNOWN: OpenApiErrorResponse = problem(
     504,
     "ChangeUnknown",

@@ -13,7 +13,7 @@ use crate::model::consumer_values::{ConsumerStartJson, DurationJson};
 use crate::model::filter::FilterList;
 use crate::model::route::{OpenApiDocumentBody, RawBytesBody};
 use crate::model::submissions::{CloudEventBody, HEADERS_MAX};
-use crate::strict::{BoundedJsonArray, StrictJsonObject};
+use crate::strict::{BoundedJsonArray, StrictJsonObject, UnparsedJsonItem};
 
 pub(crate) const CONSUMER_NAME: &str = "^[a-z0-9][a-z0-9._-]{0,127}$";
 pub(crate) const SCHEDULE_NAME: &str = "^[a-z0-9._-]{1,64}$";
@@ -129,6 +129,10 @@ macro_rules! schema_methods {
 }
 
 impl<T: JsonSchema> JsonSchema for StrictJsonObject<T> {
+    schema_methods!(None, |generator| generator.subschema_for::<T>());
+}
+
+impl<T: JsonSchema> JsonSchema for UnparsedJsonItem<T> {
     schema_methods!(None, |generator| generator.subschema_for::<T>());
 }
 

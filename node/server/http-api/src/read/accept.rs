@@ -1,7 +1,17 @@
-//! Whether a client asks for server-sent events, by its header `Accept` (RFC 9110, 12.5.1).
+//! Whether a client asks for server-sent events or attachments, by its header `Accept` (RFC 9110, 12.5.1).
 
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
+
+use crate::attachments::{self, DataPlacement};
+
+/// Attachments have to be named. The OpenAPI document does not list their type, so generated clients never ask for them.
+pub(super) fn data_placement(headers: &HeaderMap) -> DataPlacement {
+    match quality(headers, attachments::MEDIA_TYPE) {
+        Some(quality) if quality > 0.0 => DataPlacement::Attached,
+        _ => DataPlacement::InJson,
+    }
+}
 
 /// Whether the header names events, and ranks them above lines of JSON. Naming them is not enough: generated clients list every type that
 /// a request can have, and would wait for the end of a stream that has none.

@@ -6,6 +6,7 @@ use raftlog_proto::v1::WatchResponse;
 
 use super::expiry::HttpReportedExpiry;
 use super::id;
+use crate::attachments::{self, DataPlacement};
 use crate::model::operations::LoggedOperationJson;
 use crate::{events, json};
 
@@ -16,17 +17,21 @@ pub(super) enum ReadResponseFormat {
     /// Server-sent events.
     Events,
     /// The elements of a JSON array, each after a comma.
-    Page,
+    Page(DataPlacement),
     /// Only the bytes of the operation.
     Data,
 }
 
 impl ReadResponseFormat {
+    pub(super) fn is_page(self) -> bool {
+        matches!(self, Self::Page(_))
+    }
+
     pub(super) fn content_type(self) -> &'static str {
         match self {
             Self::Lines => "application/x-ndjson; charset=utf-8",
             Self::Events => events::CONTENT_TYPE,
-            Self::Page => "application/json",
+            Self::Page(placement) => placement.content_type(),
             Self::Data => "application/octet-stream",
         }
     }
@@ -96,9 +101,12 @@ impl HttpEncodedBatch {
                     json::write_line(&mut text, &LoggedOperationJson::of(operation));
                     text.push(b'\n');
                 }
-                ReadResponseFormat::Page => {
+                ReadResponseFormat::Page(placement) => {
                     text.push(b',');
-                    json::write(&mut text, &LoggedOperationJson::of(operation));
+                    json::write(&mut text, &LoggedOperationJson::placed(operation, placement));
+                    if placement == DataPlacement::Attached {
+                        attachments::write(&mut text, &operation.data);
+                    }
                 }
                 ReadResponseFormat::Data => text.extend_from_slice(&operation.data),
             }

@@ -1,9 +1,9 @@
-//! `GET /v1/operations`, `GET /v1/operations/INDEX`, `GET /v1/subjects` and `GET /v1/schedules`.
+//! `GET /v1/operations`, `GET /v1/operations/INDEX`, `POST /v1/reads`, `GET /v1/subjects` and `GET /v1/schedules`.
 //!
 //! A response is a task that takes messages from the replicator (`upstream`), encodes each as a `batch`, and writes it to the client
 //! (`writer`). `selection` is what the client requests, also by `accept`. `page` bounds a read. `follow` continues at the end of the log,
 //! where responses with the same filter share the batches of a `feed`. `id` has the positions from which event streams resume. `buffered`
-//! sends results like operations.
+//! sends results like operations. `many` serves many short reads with one message.
 
 mod accept;
 mod batch;
@@ -12,6 +12,7 @@ mod expiry;
 mod feed;
 mod follow;
 mod id;
+pub(crate) mod many;
 mod page;
 pub(crate) mod schedules;
 mod selection;
@@ -89,7 +90,7 @@ pub(crate) async fn operations(
         );
     }
 
-    let page = (format == ReadResponseFormat::Page).then(|| ReadPageWriter::of(&mut selection));
+    let page = format.is_page().then(|| ReadPageWriter::of(&mut selection));
     let mut read = selection.read();
     if let Some(to) = selection.to.filter(|to| *to < selection.from) {
         return Ok(nothing_through(to, format));
@@ -183,7 +184,7 @@ pub(crate) async fn operation(
 
 /// The empty response to a read whose `since` lies after the operation at its index `to`.
 fn nothing_through(to: u64, format: ReadResponseFormat) -> Response {
-    if format == ReadResponseFormat::Page {
+    if format.is_page() {
         let page = OperationPageJson {
             searched_through: to,
             ..Default::default()
@@ -239,8 +240,9 @@ async fn send(
 
 /// Whether the request is a valid selection.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(crate) fn fuzz(request: &Parts) -> bool {
-    HttpLogReadOptions::of(request).is_ok()
+pub(crate) fn fuzz(request: &Parts, body: bytes::Bytes) -> bool {
+    many::parse(body).is_ok()
+        | HttpLogReadOptions::of(request).is_ok()
         | subjects::list_request(request).is_ok()
         | schedules::list_request(request).is_ok()
 }

@@ -56,7 +56,7 @@ impl HttpLogReadOptions {
     pub(super) fn of(request: &Parts) -> Result<Self, HttpProblem> {
         let (query, format) = parameters_and_format(&request.uri, &request.headers)?;
         let follows = parameters::FOLLOW.get(&query)? || format == ReadResponseFormat::Events;
-        if follows && format == ReadResponseFormat::Page {
+        if follows && format.is_page() {
             return Err(HttpProblem::invalid("give page or follow, not both"));
         }
         let view = ReadFilterAndFormat {
@@ -178,7 +178,8 @@ fn parameters_and_format<'a>(
         return Ok((query, format));
     }
     // A page cannot resume, so the parameters of polyfills are rejected instead of ignored.
-    Ok((READ_OPERATIONS.route.query(uri)?, ReadResponseFormat::Page))
+    let format = ReadResponseFormat::Page(accept::data_placement(headers));
+    Ok((READ_OPERATIONS.route.query(uri)?, format))
 }
 
 /// Where an event stream resumes. The header comes first: a client that reconnects sets it, and keeps the URL with which it began.

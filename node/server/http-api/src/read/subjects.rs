@@ -11,6 +11,7 @@ use raftlog_proto::{SUBJECTS_PAGE_BYTES_MAX, v1};
 use super::batch::ReadResponseFormat;
 use super::calls;
 use super::writer::{respond, write_budgeted};
+use crate::attachments::DataPlacement;
 use crate::json::{self, JsonPageEnvelope, TimestampJson};
 use crate::model::endpoints::LIST_SUBJECTS;
 use crate::model::operations::{ListedSubjectJson, LoggedOperationJson, SubjectPageJson};
@@ -44,7 +45,7 @@ pub(super) async fn serve_page(
     let text = to_json(&page);
     share.shrink_to(text.len());
     Ok(respond(
-        ReadResponseFormat::Page,
+        ReadResponseFormat::Page(DataPlacement::InJson),
         &calls.slot,
         pass,
         move |writer| Box::pin(async move { write_budgeted(writer, &text, &share).await }),

@@ -71,6 +71,15 @@ impl ReplicatorReadBackend for MockReadBackend {
         Ok(self.slots.take_for(kind, address, client).unwrap())
     }
 
+    async fn read_many(
+        &self,
+        _: &Arc<StreamSlot>,
+        _: &ReadAuthorizer,
+        _: Vec<v1::ReadRequest>,
+    ) -> Result<Body, Status> {
+        Err(Status::unimplemented("it has only streams"))
+    }
+
     async fn read(
         &self,
         _: &Arc<StreamSlot>,

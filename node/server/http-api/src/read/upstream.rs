@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use prost::Message as _;
+use prost::Message;
 use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetReservation};
 use raftlog_net::streams::grpc::PREFIX_BYTES;
@@ -65,6 +65,23 @@ impl ReplicatorReadClient {
         Ok(self.upstream(body, format).with_token(String::new()))
     }
 
+    /// The outcomes of the reads, and a share that also allows their encoding.
+    pub(super) async fn read_many(
+        &self,
+        reads: Vec<v1::ReadRequest>,
+    ) -> Result<(Vec<v1::ReadOutcome>, MemoryBudgetReservation), Status> {
+        if reads.is_empty() {
+            return Ok((Vec::new(), self.budgets.short.share()));
+        }
+        let body = self.replicator.read_many(&self.slot, &self.reader, reads).await?;
+        let mut upstream = self.upstream(body, ReadResponseFormat::Data);
+        let length = upstream.next_length().await?.ok_or_else(broken)?;
+        let mut share = budget_of_operations(&self.budgets, length).share_for(self.slot.client());
+        share.grow(memory_for(length)).await;
+        let response: v1::ReadManyResponse = upstream.only_message(length).await?;
+        Ok((response.outcomes, share))
+    }
+
     pub(super) async fn watch(
         &self,
         request: &v1::WatchRequest,
@@ -92,11 +109,11 @@ impl ReplicatorReadClient {
             let needed = memory_for(length);
             if let Some(mut share) = reserved.take().filter(|share| share.bytes() >= needed) {
                 share.shrink_to(needed);
-                return Ok((upstream.page(length).await?, share));
+                return Ok((upstream.only_message(length).await?, share));
             }
             let mut share = budget_of_page(&self.budgets, length).share_for(self.slot.client());
             if share.try_grow(needed) {
-                return Ok((upstream.page(length).await?, share));
+                return Ok((upstream.only_message(length).await?, share));
             }
             drop(upstream);
             if attempt == PAGE_ATTEMPTS_MAX {
@@ -124,7 +141,7 @@ impl ReplicatorReadClient {
             .replicator
             .list_subjects(&self.slot, self.visibility, request)
             .await?;
-        let mut upstream = self.upstream(body, ReadResponseFormat::Page);
+        let mut upstream = self.upstream(body, ReadResponseFormat::Data);
         let length = upstream.next_length().await?.ok_or_else(broken)?;
         Ok((upstream, length))
     }
@@ -180,14 +197,14 @@ impl ReplicatorResponseReader {
         Ok(Some(length))
     }
 
-    /// The only message of a call of `ListSubjects`.
-    async fn page(mut self, length: usize) -> Result<v1::ListSubjectsResponse, Status> {
+    /// The only message of a call of `ListSubjects` or `ReadMany`.
+    async fn only_message<M: Message + Default>(mut self, length: usize) -> Result<M, Status> {
         let bytes = Bytes::from(self.take(length).await?);
         // A call that is left before its end would be reset.
         if !self.is_at_end().await? {
             return Err(broken());
         }
-        v1::ListSubjectsResponse::decode(bytes).map_err(|_| broken())
+        M::decode(bytes).map_err(|_| broken())
     }
 
     /// The next message, or `None` after the last. The call cannot go on if this is cancelled.
@@ -317,6 +334,15 @@ mod tests {
         ) -> Result<Arc<StreamSlot>, Status> {
             let slots = StreamLimiter::new(1, 2, &Gauge::default(), &Counter::default());
             Ok(slots.take_for(kind, address, client).unwrap())
+        }
+
+        async fn read_many(
+            &self,
+            _: &Arc<StreamSlot>,
+            _: &ReadAuthorizer,
+            _: Vec<v1::ReadRequest>,
+        ) -> Result<Body, Status> {
+            Err(Status::unimplemented("it has only pages"))
         }
 
         async fn read(

@@ -5,8 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raftlog_proto::v1;
 
+use crate::attachments::RequestAttachments;
 use crate::model::endpoints::APPEND_SUBMISSION;
 use crate::model::schedules::ScheduleChangeJson;
+use crate::model::submissions::{ConditionListJson, OperationListJson};
 use crate::problem::HttpProblem;
 use crate::strict::{BoundedJsonArray, StrictJsonObject};
 
@@ -14,25 +16,41 @@ use crate::strict::{BoundedJsonArray, StrictJsonObject};
 pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::Condition>), HttpProblem> {
     let example = r#"a submission such as {"operations": [{"data": "hello"}]}"#;
     let submission = APPEND_SUBMISSION.parse_body(document, example)?;
-    let BoundedJsonArray(operations) = submission.operations;
+    Ok((
+        operations(submission.operations, &mut RequestAttachments::default())?,
+        conditions(submission.conditions),
+    ))
+}
+
+pub(super) fn operations(
+    BoundedJsonArray(operations): OperationListJson,
+    attachments: &mut RequestAttachments,
+) -> Result<Vec<v1::NewOperation>, HttpProblem> {
     let operations = operations
         .into_iter()
         .zip(1..)
         .map(|(StrictJsonObject(operation), number)| {
             let schedule = operation.schedule.map(|StrictJsonObject(schedule)| schedule);
-            let data = match (operation.data, operation.data_base64) {
-                (Some(text), None) => Ok(text.into_bytes()),
-                (None, Some(encoded)) => STANDARD
+            let data = match (operation.data, operation.data_base64, operation.data_attachment) {
+                (Some(text), None, None) => Ok(text.into()),
+                (None, Some(encoded), None) => STANDARD
                     .decode(encoded)
+                    .map(Bytes::from)
                     .map_err(|_| "valid Base64 with padding in data_base64"),
-                (None, None) if schedule.as_ref().is_some_and(ScheduleChangeJson::cancels) => Ok(Vec::new()),
-                _ => Err("either data or data_base64"),
+                (None, None, Some(position)) => attachments
+                    .take(position)
+                    .ok_or("an attachment of its own at the position in data_attachment"),
+                (None, None, None) if schedule.as_ref().is_some_and(ScheduleChangeJson::cancels) => {
+                    Ok(Bytes::new())
+                }
+                (_, _, None) => Err("either data or data_base64"),
+                (_, _, Some(_)) => Err("either data or data_attachment"),
             };
             let data = data.map_err(|what| {
                 HttpProblem::invalid(format!("operation {number} of the submission needs {what}"))
             })?;
             let given = v1::NewOperation {
-                data: data.into(),
+                data,
                 subject: operation.subject.unwrap_or_default(),
                 headers: operation.headers.unwrap_or_default().0,
             };
@@ -43,17 +61,18 @@ pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::C
                 }),
             }
         });
-    let BoundedJsonArray(conditions) = submission.conditions.unwrap_or_default();
-    let conditions = conditions
+    operations.collect()
+}
+
+pub(super) fn conditions(given: Option<ConditionListJson>) -> Vec<v1::Condition> {
+    let BoundedJsonArray(conditions) = given.unwrap_or_default();
+    conditions
         .into_iter()
         .map(|StrictJsonObject(condition)| v1::Condition {
             subject: condition.subject,
             unchanged_since: condition.unchanged_since,
-        });
-    Ok((
-        operations.collect::<Result<_, HttpProblem>>()?,
-        conditions.collect(),
-    ))
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! `POST /v1/operations`, `/v1/submissions` and `/v1/cloudevents`. `headers`, `document` and `cloud_event` read the request, and `response`
-//! writes the response. `schedule` has the requests that set and cancel a schedule.
+//! writes the response. `schedule` has the requests that set and cancel a schedule, and `many` those with independent submissions.
 
 mod cloud_event;
 mod document;
 mod headers;
+pub(crate) mod many;
 mod response;
 pub(crate) mod schedule;
 mod schedule_change;
@@ -11,10 +12,13 @@ mod trace_context;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
+use raftlog_access::AccessPermit;
 use raftlog_proto::{OPERATION_BYTES_MAX, reason, v1};
 
 use crate::backend::HttpCaller;
@@ -92,13 +96,7 @@ async fn submit(
             "Raftlog-Header-NAME is for POST /v1/operations: give each operation of a submission its \"headers\"",
         ));
     }
-    let client = HttpCaller {
-        identity: pass.identity(),
-        limits: pass.limits(),
-        address: address(&request),
-        request: &request,
-        route: request.uri.path(),
-    };
+    let client = caller(&pass, &request);
     let appending = async {
         let data = body::receive(&request.headers, body, route.body_max, &shared.body_budget).await?;
         let (mut operations, conditions) = match form {
@@ -133,10 +131,7 @@ async fn submit(
             sequence: 0,
             idempotency_key,
         };
-        let outcome = shared
-            .backend
-            .append(client, submission, wait_for, timeout)
-            .await?;
+        let outcome = append_one(shared, client, submission, wait_for, timeout).await?;
         Ok::<_, HttpProblem>((outcome, count))
     };
     let (outcome, count) = pass.while_valid(pin!(appending)).await??;
@@ -156,6 +151,32 @@ async fn submit(
     Ok(response)
 }
 
+fn caller<'a>(pass: &'a AccessPermit, request: &'a Parts) -> HttpCaller<'a> {
+    HttpCaller {
+        identity: pass.identity(),
+        limits: pass.limits(),
+        address: address(request),
+        request,
+        route: request.uri.path(),
+    }
+}
+
+async fn append_one(
+    shared: &HttpApiState,
+    client: HttpCaller<'_>,
+    submission: v1::AppendSubmission,
+    wait_for: v1::WaitFor,
+    timeout: Duration,
+) -> Result<v1::SubmissionOutcome, HttpProblem> {
+    let request = v1::AppendRequest {
+        submissions: vec![submission],
+        wait_for: wait_for.into(),
+        ..Default::default()
+    };
+    let mut outcomes = shared.backend.append(client, request, timeout).await?;
+    outcomes.pop().ok_or_else(response::no_outcome)
+}
+
 fn condition(query: &UrlQueryParameters<'_>, subject: &str) -> Result<Option<v1::Condition>, HttpProblem> {
     match parameters::UNCHANGED_SINCE.get(query)? {
         Some(_) if subject.is_empty() => Err(invalid_parameter(
@@ -169,9 +190,8 @@ fn condition(query: &UrlQueryParameters<'_>, subject: &str) -> Result<Option<v1:
     }
 }
 
-/// Rejects a submission that is too long with the status 413. The service checks this too, but its error looks like any other invalid
-/// operation.
-fn check_size(operations: &[v1::NewOperation]) -> Result<(), HttpProblem> {
+/// The bytes of data, subjects and headers.
+fn size(operations: &[v1::NewOperation]) -> usize {
     let size = |operation: &v1::NewOperation| {
         let headers = operation
             .headers
@@ -179,7 +199,13 @@ fn check_size(operations: &[v1::NewOperation]) -> Result<(), HttpProblem> {
             .map(|(name, value)| name.len() + value.len());
         operation.data.len() + operation.subject.len() + headers.sum::<usize>()
     };
-    let bytes: usize = operations.iter().map(size).sum();
+    operations.iter().map(size).sum()
+}
+
+/// Rejects a submission that is too long with the status 413. The service checks this too, but its error looks like any other invalid
+/// operation.
+fn check_size(operations: &[v1::NewOperation]) -> Result<(), HttpProblem> {
+    let bytes = size(operations);
     if bytes <= OPERATION_BYTES_MAX {
         return Ok(());
     }
@@ -192,9 +218,9 @@ fn check_size(operations: &[v1::NewOperation]) -> Result<(), HttpProblem> {
     ))
 }
 
-/// Whether the parameters, the key, the headers, the document and the event are valid.
+/// Whether the parameters, the key, the headers, the event, the list and the document are valid.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(crate) fn fuzz(request: &axum::http::request::Parts, body: bytes::Bytes) -> [bool; 5] {
+pub(crate) fn fuzz(request: &Parts, body: bytes::Bytes) -> [bool; 6] {
     let parameters = endpoints::APPEND_OPERATION
         .route
         .query(&request.uri)
@@ -208,6 +234,7 @@ pub(crate) fn fuzz(request: &axum::http::request::Parts, body: bytes::Bytes) -> 
         headers::idempotency_key(&request.headers).is_ok(),
         headers::of_operation(&request.headers).is_ok(),
         cloud_event::parse(&request.headers, body.clone()).is_ok(),
+        many::parse(request, body.clone(), None).is_ok(),
         document::parse(body).is_ok_and(|(operations, _)| check_size(&operations).is_ok()),
     ]
 }

@@ -1,19 +1,25 @@
-//! The response to a submission.
+//! The responses to submissions.
+
+use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use axum::response::Response;
 use raftlog_net::budget::ClientFairnessKey;
-use raftlog_proto::v1;
+use raftlog_proto::{reason, v1};
 
 use super::SubmitBodyFormat;
 use crate::json::{self, TimestampJson};
-use crate::model::endpoints::{APPEND_CLOUD_EVENT, APPEND_OPERATION, APPEND_SUBMISSION};
+use crate::model::appends::{AppendOutcomeJson, AppendOutcomeListJson};
+use crate::model::endpoints::{APPEND_CLOUD_EVENT, APPEND_MANY, APPEND_OPERATION, APPEND_SUBMISSION};
 use crate::model::submissions::{
     AppendedOperationJson, AppendedSubmissionJson, ExecutionStatusJson, OperationResultJson,
 };
-use crate::problem::HttpProblem;
+use crate::problem::{HttpProblem, HttpRequestKind};
 use crate::read::buffered_response;
 use crate::shared::ResponseMemoryBudgets;
+
+/// An outcome without results counts as this many bytes. The budget allows for several times as many in JSON.
+const OUTCOME_BYTES: usize = 64;
 
 pub(super) async fn response(
     budgets: &ResponseMemoryBudgets,
@@ -24,16 +30,9 @@ pub(super) async fn response(
     wait_for: v1::WaitFor,
 ) -> Result<Response, HttpProblem> {
     if outcome.first_index == 0 {
-        return Err(HttpProblem::of_service(
-            outcome.error_reason,
-            outcome.error_message,
-            outcome.error_metadata,
-        ));
+        return Err(problem_of(&outcome));
     }
-    let execution = match wait_for {
-        v1::WaitFor::Committed => None,
-        v1::WaitFor::Executed => Some(execution(&outcome)),
-    };
+    let execution = awaited_execution(&outcome, wait_for);
     // A committed submission never gets a 5xx status, because clients and proxies would submit it again.
     let status = match execution {
         Some(ExecutionStatusJson { executed: false, .. }) => StatusCode::ACCEPTED,
@@ -46,8 +45,68 @@ pub(super) async fn response(
             APPEND_SUBMISSION.response(status, &submission(&outcome, count, execution))
         }
     };
-    let bytes = outcome.results.iter().map(|it| it.result.len()).sum();
-    Ok(buffered_response(budgets, client, bytes, encode).await)
+    Ok(buffered_response(budgets, client, result_bytes(&outcome), encode).await)
+}
+
+/// The response to independent submissions. Each has its problem, or its number of operations and its outcome.
+pub(super) async fn of_many(
+    budgets: &ResponseMemoryBudgets,
+    client: ClientFairnessKey,
+    items: &[Result<(usize, v1::SubmissionOutcome), HttpProblem>],
+    wait_for: v1::WaitFor,
+) -> Response {
+    let failed = |problem: &HttpProblem| AppendOutcomeJson {
+        committed: None,
+        not_compared: false,
+        problem: Some(problem.document(&HttpRequestKind::Submissions)),
+    };
+    let encode = || {
+        let outcomes = items.iter().map(|item| match item {
+            Err(problem) => failed(problem),
+            Ok((_, outcome)) if outcome.first_index == 0 => failed(&problem_of(outcome)),
+            Ok((count, outcome)) => AppendOutcomeJson {
+                committed: Some(submission(outcome, *count, awaited_execution(outcome, wait_for))),
+                not_compared: outcome.not_compared,
+                problem: None,
+            },
+        });
+        let outcomes = outcomes.collect();
+        APPEND_MANY.response(StatusCode::OK, &AppendOutcomeListJson { outcomes })
+    };
+    let results = items
+        .iter()
+        .flatten()
+        .map(|(_, it)| result_bytes(it) + it.results.len());
+    let bytes = OUTCOME_BYTES * items.len() + results.sum::<usize>();
+    buffered_response(budgets, client, bytes, encode).await
+}
+
+pub(super) fn no_outcome() -> HttpProblem {
+    let detail = "the leader has answered without an outcome, so that is unknown";
+    HttpProblem::of_service(
+        reason::FORWARD_BROKEN.to_owned(),
+        detail.to_owned(),
+        BTreeMap::new(),
+    )
+}
+
+pub(super) fn problem_of(outcome: &v1::SubmissionOutcome) -> HttpProblem {
+    HttpProblem::of_service(
+        outcome.error_reason.clone(),
+        outcome.error_message.clone(),
+        outcome.error_metadata.clone(),
+    )
+}
+
+fn result_bytes(outcome: &v1::SubmissionOutcome) -> usize {
+    outcome.results.iter().map(|it| it.result.len()).sum()
+}
+
+fn awaited_execution(
+    outcome: &v1::SubmissionOutcome,
+    wait_for: v1::WaitFor,
+) -> Option<ExecutionStatusJson<'_>> {
+    (wait_for == v1::WaitFor::Executed).then(|| execution(outcome))
 }
 
 fn execution(outcome: &v1::SubmissionOutcome) -> ExecutionStatusJson<'_> {

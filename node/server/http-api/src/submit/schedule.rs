@@ -7,12 +7,11 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
-use raftlog_access::AccessPermit;
 use raftlog_proto::schedule::ScheduleSubject;
 use raftlog_proto::v1;
 
 use super::schedule_change::{self, InvalidScheduleChange};
-use super::{check_size, condition, headers, trace_context};
+use super::{append_one, caller, check_size, condition, headers, response, trace_context};
 use crate::backend::HttpCaller;
 use crate::body;
 use crate::json::TimestampJson;
@@ -21,7 +20,7 @@ use crate::model::parameters;
 use crate::model::schedules::{ScheduleCancellationJson, ScheduleReceiptJson};
 use crate::parameters::UrlQueryParameters;
 use crate::problem::HttpProblem;
-use crate::shared::{HttpApiState, address};
+use crate::shared::HttpApiState;
 
 pub(crate) async fn set(
     State(shared): State<Arc<HttpApiState>>,
@@ -76,16 +75,6 @@ fn schedule_of<'a>(query: &'a UrlQueryParameters<'_>) -> Result<ScheduleSubject<
     Ok(ScheduleSubject::new(subject, name).map_err(InvalidScheduleChange::Subject)?)
 }
 
-fn caller<'a>(pass: &'a AccessPermit, request: &'a Parts) -> HttpCaller<'a> {
-    HttpCaller {
-        identity: pass.identity(),
-        limits: pass.limits(),
-        address: address(request),
-        request,
-        route: request.uri.path(),
-    }
-}
-
 /// Appends the operations with the conditions and the key of the request.
 async fn append(
     shared: &HttpApiState,
@@ -108,16 +97,9 @@ async fn append(
         idempotency_key: headers::idempotency_key(&client.request.headers)?,
     };
     let timeout = parameters::TIMEOUT.get(query)?;
-    let outcome = shared
-        .backend
-        .append(client, submission, v1::WaitFor::Committed, timeout)
-        .await?;
+    let outcome = append_one(shared, client, submission, v1::WaitFor::Committed, timeout).await?;
     if outcome.error_reason.is_empty() {
         return Ok(outcome);
     }
-    Err(HttpProblem::of_service(
-        outcome.error_reason,
-        outcome.error_message,
-        outcome.error_metadata,
-    ))
+    Err(response::problem_of(&outcome))
 }

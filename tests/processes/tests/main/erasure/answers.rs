@@ -40,6 +40,7 @@ const REVEALING: &[(&str, &[&str])] = &[
     ("Replicator/ReadOwnHistory", &[DATA, HEADER]),
     ("Replicator/CallConsumers", &[ERROR]),
     ("GET /v1/operations", &[DATA, HEADER]),
+    ("POST /v1/reads", &[DATA, HEADER]),
     ("GET /v1/operations/{index}", &[DATA]),
     ("GET /v1/subjects", &[DATA, HEADER]),
     ("POST /v1/query", &[DATA]),
@@ -606,6 +607,12 @@ impl ErasureVerificationClient {
                     json!({"operations": [{"data": "new"}], "conditions": conditions}),
                 )
             }
+            "POST /v1/appends" => {
+                let conditions = [json!({"subject": SUBJECT, "unchanged_since": 0})];
+                let submission = json!({"operations": [{"data": "new"}], "conditions": conditions});
+                (String::new(), json!({"submissions": [submission]}))
+            }
+            "POST /v1/reads" => (String::new(), json!({"reads": [{"subjects": [SUBJECT]}]})),
             "POST /v1/cloudevents" => {
                 headers.push(("content-type", "application/cloudevents+json"));
                 (
@@ -670,6 +677,7 @@ impl ErasureVerificationClient {
             "GET /"
             | "GET /openapi.json"
             | "GET /v1/status"
+            | "POST /v1/sessions"
             | "GET /v1/operations/{index}"
             | "POST /v1/consumers/{name}/pause"
             | "POST /v1/consumers/{name}/resume"

@@ -1,4 +1,5 @@
-//! The HTTP API of nodes: its requests and errors here, and `events`, `http2`, `pages`, `paging`, `limits`, `finding` and `cloud_events`.
+//! The HTTP API of nodes: its requests and errors here, and `events`, `http2`, `pages`, `paging`, `limits`, `many`, `finding` and
+//! `cloud_events`.
 
 pub(crate) mod client;
 mod cloud_events;
@@ -6,6 +7,7 @@ mod events;
 mod finding;
 mod http2;
 mod limits;
+mod many;
 mod pages;
 mod paging;
 

@@ -26,12 +26,24 @@ rules:
 ";
 
 /// The line of each request, its body, and the permission that it needs.
-const REQUESTS: [(&str, &str, Option<&str>); 9] = [
+const REQUESTS: [(&str, &str, Option<&str>); 12] = [
     ("POST /v1/operations", "x", Some("submit")),
     (
         "POST /v1/submissions",
         r#"{"operations":[{"data":"x"}]}"#,
         Some("submit"),
+    ),
+    // Nothing is appended, because the subject is reserved.
+    (
+        "POST /v1/appends",
+        r#"{"submissions":[{"operations":[{"data":"x","subject":"$a"}]}]}"#,
+        Some("submit"),
+    ),
+    ("POST /v1/sessions", "", Some("submit")),
+    (
+        "POST /v1/reads",
+        r#"{"reads":[{"subjects":["a"]}]}"#,
+        Some("read"),
     ),
     ("GET /v1/operations", "", Some("read")),
     ("GET /v1/operations?follow=true&limit=1", "", Some("read")),

@@ -152,6 +152,31 @@ pub(super) async fn reveal_nothing_of_others(cluster: &TestCluster, certificates
         );
     }
     one_operation_is_given_or_rejected_alike(at, &acme, &log).await;
+    items_are_permitted_one_by_one(at, &acme, &session).await;
+}
+
+/// `session` belongs to another tenant.
+async fn items_are_permitted_one_by_one(at: ServiceAddress, client: &raftlog_tls::TlsClient, session: &str) {
+    let http = TestHttpClient::at(at).with_tls(client);
+    let subjects = [FOREIGN[0], OWN[0]];
+    let reads = subjects.map(|subject| json!({"subjects": [subject]}));
+    let submissions = subjects.map(|subject| json!({"operations": [{"subject": subject, "data": "own"}]}));
+    for (line, body, field) in [
+        ("POST /v1/reads", json!({"reads": reads}), "searched_through"),
+        (
+            "POST /v1/appends",
+            json!({"submissions": submissions}),
+            "first_index",
+        ),
+    ] {
+        let outcomes = &http.request(line, &[], body.to_string()).await.json(200)["outcomes"];
+        assert_eq!(outcomes[0]["problem"]["reason"], "FORBIDDEN", "{outcomes}");
+        assert!(outcomes[1][field].is_u64(), "{outcomes}");
+    }
+    let submission = json!({"operations": [{"subject": OWN[0], "data": "own"}], "sequence": 1});
+    let intrusion = json!({"client_id": session, "submissions": [submission]});
+    let response = http.request("POST /v1/appends", &[], intrusion.to_string()).await;
+    assert_eq!(response.problem(403, "FORBIDDEN")["appended"], "no");
 }
 
 /// The rejection is the same for every operation of others.
@@ -457,6 +482,18 @@ impl TenantIsolationTestClient {
                     String::new(),
                     json!({"operations": [{"subject": subject, "data": "own"}], "conditions": conditions}),
                 )
+            }
+            "POST /v1/appends" => {
+                let conditions = [json!({"subject": other, "unchanged_since": index})];
+                let submissions = [subject, other].map(|subject| {
+                    json!({"operations": [{"subject": subject, "data": "own"}], "conditions": conditions})
+                });
+                (String::new(), json!({"submissions": submissions}))
+            }
+            "POST /v1/sessions" => (String::new(), Value::Null),
+            "POST /v1/reads" => {
+                let reads = [vec![subject], vec![other], subjects].map(|it| json!({"subjects": it}));
+                (String::new(), json!({"reads": reads}))
             }
             "POST /v1/cloudevents" => {
                 headers.push(("content-type", "application/cloudevents+json"));
