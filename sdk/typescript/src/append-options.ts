@@ -5,7 +5,7 @@ import type { CallOptions } from "./options.js";
 export interface AppendOptions extends CallOptions {
   /** Append only if no operation with each subject has a higher index, usually `searchedThrough` of a read. 0: if it was never used. */
   unchangedSince?: Record<string, number>;
-  /** Makes it safe to repeat the call, also in another process: 1 to 256 characters of printable ASCII. The default is a random key. */
+  /** Makes it safe to repeat the call, also in another process: 1 to 256 characters of printable ASCII. */
   idempotencyKey?: string;
   /** Also wait until the operations are executed, and return their results. */
   wait?: boolean;

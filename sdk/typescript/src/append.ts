@@ -1,82 +1,75 @@
-// All attempts of an append have one idempotency key, so the cluster appends it at most once.
+// An append from its arguments to its result or its error, which says whether the operations are in the log.
 
 import type { AppendOptions } from "./append-options.js";
-import { Attempts, type Cluster, type Request } from "./cluster.js";
+import { type AppendCall, type Appends, endTicket, randomKey } from "./appends.js";
+import { Attempts } from "./cluster.js";
 import { AppendError, RaftlogError } from "./errors.js";
 import { Failure } from "./failure.js";
 import { appendMistake } from "./mistakes.js";
-import { type NewOperation, toBytes, toWire } from "./operation.js";
+import { type NewOperation, toBytes } from "./operation.js";
+import { fromKey, toKey } from "./session.js";
+import { Submission, type WireAppended } from "./submission.js";
 import type { Traces } from "./traces.js";
 
 export interface Appended {
   /** The index of the first operation. The others follow it. */
   firstIndex: number;
+  /** It is the start of 1970 in the rare case that the leader no longer knows it when a retry arrives. */
   time: string;
   /** With `wait`, the result of each operation, or null if it has none. */
   results: (Uint8Array | null)[];
 }
 
-/** The answer to an append in the HTTP API. */
-export interface WireAppended {
-  first_index: number;
-  time: string;
-  due_time?: string;
-  cancelled?: boolean;
-  executed?: boolean;
-  cause?: string;
-  detail?: string;
-  results?: ({ result?: string; result_base64?: string } | null)[];
-}
-
-/** The leader finds a repeated key before it refuses for these reasons. Others say nothing about an earlier attempt. */
+/** The leader finds a repeat before it refuses for these reasons. Others say nothing about an earlier attempt. */
 const CONCLUSIVE = ["CONDITION_FAILED", "IDEMPOTENCY_KEY_REUSED"];
-
-/** `crypto.randomUUID` is missing on pages without TLS. */
-function randomKey(): string {
-  return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
-}
+const UNKNOWN_TIME = "1970-01-01T00:00:00.000000Z";
 
 export function toAppended(response: WireAppended): Appended {
   const results = (response.results ?? []).map((it) => it && toBytes(it.result, it.result_base64));
-  return { firstIndex: response.first_index, time: response.time, results };
+  return { firstIndex: response.first_index, time: response.time ?? UNKNOWN_TIME, results };
 }
 
 export async function append(
-  cluster: Cluster,
+  appends: Appends,
   traces: Traces,
   operations: readonly NewOperation[],
   options: AppendOptions,
   surplus: unknown[],
 ): Promise<WireAppended> {
-  const { idempotencyKey: key = randomKey(), unchangedSince = {}, wait = false } = options;
-  const invalid = (problem: string) => new AppendError(new RaftlogError(`cannot append: ${problem}`, "INVALID_REQUEST"), "no", key);
-  if (!/^[ -~]{1,256}$/.test(key)) throw invalid("the idempotency key is not 1 to 256 characters of printable ASCII");
-  const mistake = appendMistake(operations, options, surplus);
-  if (mistake) throw invalid(mistake);
-  // JSON would leave out an index that is undefined. The node refuses null.
-  const conditions = Object.entries(unchangedSince).map(([subject, index]) => ({ subject, unchanged_since: index ?? null }));
-  const request: Request = {
-    action: "append",
-    method: "POST",
-    path: "/v1/submissions",
-    // The node says that the operations are committed before the client leaves it as silent.
-    query: wait ? { wait: "executed", timeout: "2s" } : {},
-    headers: { "content-type": "application/json", "idempotency-key": JSON.stringify(key) },
-    body: JSON.stringify({ operations: traces.attach(operations).map(toWire), conditions }),
-  };
-  const attempts = new Attempts(cluster);
+  const { idempotencyKey: given, unchangedSince = {}, wait = false } = options;
+  const isValidKey = given === undefined || /^[ -~]{1,256}$/.test(given);
+  const mistake = isValidKey ? appendMistake(operations, options, surplus) : "the idempotency key is not 1 to 256 characters of printable ASCII";
+  if (mistake) throw new AppendError(new RaftlogError(`cannot append: ${mistake}`, "INVALID_REQUEST"), "no", given ?? randomKey());
+  const attempts = new Attempts(appends.cluster);
+  // JavaScript may pass a number.
+  const key = given === undefined ? undefined : String(given);
+  const ticket = key === undefined ? undefined : fromKey(key);
+  // Only an earlier call whose submission may be in the log gives out its ticket.
+  attempts.isUncertain = ticket !== undefined;
+  const submission = new Submission(traces.attach(operations), unchangedSince);
+  const call: AppendCall = { submission, waits: wait, attempts, ticket, key: ticket ? undefined : key };
   let committed: WireAppended | undefined;
-  const check = (answer: WireAppended): boolean => {
-    if (typeof answer.first_index !== "number") return false;
+  const attempt = async (address: string, _: unknown, signal: AbortSignal): Promise<WireAppended> => {
+    const answer = await appends.attempt(call, address, signal);
+    if (typeof answer.first_index !== "number") throw Failure.ofStranger(address);
     committed = answer;
-    if (!wait || answer.executed) return true;
+    if (!wait || answer.executed) return answer;
     throw Object.assign(new Failure(answer.detail ?? "", "NOT_EXECUTED"), { isFinal: answer.cause !== "timeout" });
   };
   try {
-    return await cluster.call(request, { timeout: options.timeout, signal: options.signal }, check, attempts);
+    const answer = await appends.cluster.repeat({ action: "append", path: "/v1/appends" }, options, attempt, attempts);
+    endTicket(call);
+    return answer;
   } catch (error) {
-    if (!(error instanceof RaftlogError)) throw error;
-    if (committed) throw new AppendError(new RaftlogError(error.message, "NOT_EXECUTED", { ...committed }, { cause: error.cause }), "yes", key);
-    throw new AppendError(error, attempts.isUncertain && !CONCLUSIVE.includes(error.reason) ? "unknown" : "no", key);
+    throw error instanceof RaftlogError ? withOutcome(error, call, committed) : error;
   }
+}
+
+/** A submission that may be in the log keeps its ticket, so the cluster remembers it for a repeat. Otherwise any new key is safe. */
+function withOutcome(error: RaftlogError, call: AppendCall, committed: WireAppended | undefined): AppendError {
+  const isUnknown = call.attempts.isUncertain && !CONCLUSIVE.includes(error.reason);
+  if (!committed && !isUnknown) endTicket(call);
+  const key = call.ticket ? toKey(call.ticket) : (call.key ?? randomKey());
+  if (committed) return new AppendError(new RaftlogError(error.message, "NOT_EXECUTED", { ...committed }, { cause: error.cause }), "yes", key);
+  return new AppendError(error, isUnknown ? "unknown" : "no", key);
 }

@@ -1,7 +1,9 @@
 import { append, type Appended, toAppended } from "./append.js";
 import type { AppendOptions } from "./append-options.js";
+import { Appends } from "./appends.js";
 import { Cluster } from "./cluster.js";
 import { AppendError } from "./errors.js";
+import { Loads } from "./loads.js";
 import type { NewOperation } from "./operation.js";
 import type { CallOptions, ClientOptions } from "./options.js";
 import { follow, followBatches, read, subjects } from "./read.js";
@@ -16,6 +18,8 @@ import { type ConsumeOptions, type ConsumerSettings, Worker, type WorkerHandler 
 export class Client {
   readonly #cluster: Cluster;
   readonly #traces: Traces;
+  readonly #appends: Appends;
+  readonly #loads: Loads;
 
   /**
    * `addresses` are client ports of nodes, in a list or separated by commas: `HOST:PORT`, `HOST:PORT..PORT`, or a URL such as
@@ -25,17 +29,19 @@ export class Client {
   constructor(addresses: string | readonly string[], options: ClientOptions = {}) {
     this.#cluster = new Cluster(addresses, options);
     this.#traces = new Traces(options.traces);
+    this.#appends = new Appends(this.#cluster);
+    this.#loads = new Loads(this.#cluster);
   }
 
   /** Appends an operation, or several as a whole. Retries append nothing twice, and an `AppendError` says whether anything was appended. */
   append(operations: NewOperation | readonly NewOperation[], options?: AppendOptions): Promise<Appended>;
   append(operations: NewOperation | readonly NewOperation[], options: AppendOptions = {}, ...surplus: unknown[]): Promise<Appended> {
-    return append(this.#cluster, this.#traces, [operations].flat(), options, surplus).then(toAppended);
+    return append(this.#appends, this.#traces, [operations].flat(), options, surplus).then(toAppended);
   }
 
   /** Returns the selected operations, including all that were acknowledged before the call. The time limit counts for each page. */
   read(selection: Selection = {}, options: CallOptions = {}): Promise<History> {
-    return read(this.#cluster, selection, options);
+    return read(this.#loads, selection, options);
   }
 
   /** Yields the selected operations, and then new ones. It outlasts outages, without a gap or a repetition, and throws at a refusal. */
@@ -64,7 +70,7 @@ export class Client {
    */
   async setSchedule(operation: NewOperation, name: string, time: ScheduleTime, options: AppendOptions = {}): Promise<PendingSchedule> {
     const { subject = "" } = operation;
-    const response = await append(this.#cluster, this.#traces, [scheduled(operation, name, time)], options, []);
+    const response = await append(this.#appends, this.#traces, [scheduled(operation, name, time)], options, []);
     return { subject, name, dueTime: response.due_time ?? "", index: response.first_index };
   }
 
@@ -85,7 +91,7 @@ export class Client {
 
   /** Returns whether the schedule was pending. If so, it never fires. Options and errors are those of `append`. */
   async cancelSchedule(subject: string, name: string, options: AppendOptions = {}): Promise<boolean> {
-    const response = await append(this.#cluster, this.#traces, [scheduleCancellation(subject, name)], options, []);
+    const response = await append(this.#appends, this.#traces, [scheduleCancellation(subject, name)], options, []);
     return response.cancelled ?? false;
   }
 

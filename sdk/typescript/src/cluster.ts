@@ -14,7 +14,7 @@ export interface Request {
   path: string;
   query?: Record<string, string | number | boolean | readonly string[] | undefined>;
   headers?: Record<string, string>;
-  body?: string;
+  body?: string | Uint8Array<ArrayBuffer>;
   /** The time for which the node may hold the request on purpose, in milliseconds. */
   wait?: number;
 }
@@ -90,7 +90,9 @@ export class Cluster {
   readonly addresses: readonly string[];
   readonly timeout: number;
   readonly logger: Logger;
+  readonly sharesRequests: boolean;
   readonly #credentials: Credentials;
+  readonly #hasTokenFunction: boolean;
   #current = 0;
 
   constructor(addresses: string | readonly string[], options: ClientOptions) {
@@ -103,6 +105,8 @@ export class Cluster {
       throw new TypeError("a token needs TLS: begin each address with https://");
     }
     this.timeout = options.timeout ?? 15_000;
+    this.sharesRequests = options.shareRequests ?? true;
+    this.#hasTokenFunction = typeof options.token === "function";
   }
 
   get address(): string {
@@ -125,12 +129,17 @@ export class Cluster {
     for (const [name, values] of Object.entries(request.query ?? {})) {
       for (const value of [values ?? []].flat()) query.append(name, String(value));
     }
-    const headers = { ...request.headers, ...(await this.#authorization(signal)) };
+    const headers = request.headers?.authorization ? request.headers : { ...request.headers, ...(await this.#authorization(signal)) };
     // A browser would remember a status 410 for ever.
     const init: RequestInit = { method: request.method, body: request.body, headers, signal, redirect: "manual", cache: "no-store" };
     const response = await (this.#credentials.fetch ?? fetch)(`${address}${request.path}?${query.toString()}`, init);
     if (!response.ok) throw await responseFailure(address, response);
     return response;
+  }
+
+  /** The header that `send` cannot add to a shared request: the application's function may give each caller another token. */
+  callerAuthorization(signal: AbortSignal): Record<string, string> | Promise<Record<string, string>> {
+    return this.#hasTokenFunction ? this.#authorization(signal) : {};
   }
 
   async #authorization(signal: AbortSignal): Promise<Record<string, string>> {
@@ -150,10 +159,20 @@ export class Cluster {
   }
 
   /** Repeats a request until a node answers or refuses it. `check` may reject an answer. */
-  async call<Answer>(
+  call<Answer>(request: Request, options: CallOptions, check: (answer: Answer) => boolean, attempts?: Attempts): Promise<Answer> {
+    const exchange = async (address: string, attempt: Request, signal: AbortSignal): Promise<Answer> => {
+      const answer = (await (await this.send(address, attempt, signal)).json()) as Answer;
+      if (!check(answer)) throw Failure.ofStranger(address);
+      return answer;
+    };
+    return this.repeat(request, options, exchange, attempts);
+  }
+
+  /** Like `call`, with a function that makes each attempt, and ends it with the signal. */
+  async repeat<Answer>(
     request: Request,
     { timeout = this.timeout, signal }: CallOptions,
-    check: (answer: Answer) => boolean,
+    exchange: (address: string, attempt: Request, signal: AbortSignal) => Promise<Answer>,
     attempts = new Attempts(this),
   ): Promise<Answer> {
     const deadline = now() + timeout + (request.wait ?? 0);
@@ -169,9 +188,7 @@ export class Cluster {
       const limit = new Limit(signal).set(Math.min(attemptLimit + (attempt.wait ?? 0), deadline - now()));
       let failure: Failure;
       try {
-        const answer = (await (await this.send(address, attempt, limit.signal)).json()) as Answer;
-        if (check(answer)) return answer;
-        failure = new Failure(`${address}: the answer is not that of a node`, "");
+        return await exchange(address, attempt, limit.signal);
       } catch (error) {
         failure = this.toFailure(address, error);
         if (limit.signal.aborted) attemptLimit *= 2;

@@ -29,7 +29,7 @@ export class AppendError extends RaftlogError {
     cause: RaftlogError,
     /** Whether the operations are in the log. It is `yes` only with `wait`, and `details.first_index` then says where. */
     readonly appended: "no" | "unknown" | "yes",
-    /** After `unknown`, it is safe to repeat the call with this key. */
+    /** After `unknown`, it is safe to repeat the call with this key. Unless you have chosen it, only this SDK and that for Java know it. */
     readonly idempotencyKey: string,
   ) {
     const outcome = {

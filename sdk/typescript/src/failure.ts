@@ -13,6 +13,17 @@ export class Failure extends RaftlogError {
   isTlsMismatch = false;
   /** The server wants no repetition for so many milliseconds. */
   retryAfter = 0;
+  /** That of the response, or 0. */
+  status = 0;
+
+  static ofStranger(address: string): Failure {
+    return new Failure(`${address}: the answer is not that of a node`, "");
+  }
+
+  /** A copy for an attempt that was not sent. */
+  withoutEffect(): Failure {
+    return Object.assign(new Failure(this.message, this.reason, this.details, { cause: this.cause }), this, { isUncertain: false });
+  }
 
   /** How much it says about a call that runs out of time. */
   get weight(): number {
@@ -41,6 +52,8 @@ const PLAINTEXT_CODES = /^ERR_SSL_(WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG)$
 const HANDSHAKE_CODES = /^ERR_SSL_.*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|PROTOCOL_VERSION)/;
 /** A wrong header of a proxy must not stop a worker for days. */
 const RETRY_AFTER_MAX = 300_000;
+const TEMPORARY = [429, 503];
+const ITEM_RETRY_AFTER = 1_000;
 
 /** The failure that a problem document, or the lack of one, stands for. */
 export function refusal(address: string, status: number, body: string): Failure {
@@ -50,6 +63,16 @@ export function refusal(address: string, status: number, body: string): Failure 
   } catch {
     // A proxy has answered.
   }
+  return Object.assign(toRefusal(address, status, problem), { status });
+}
+
+/** The failure of one item of a request. It waits as long as `Retry-After` would say for a whole request. */
+export function problemFailure(address: string, problem: Record<string, unknown>): Failure {
+  const status = Number(problem.status);
+  return Object.assign(toRefusal(address, status, problem), { retryAfter: TEMPORARY.includes(status) ? ITEM_RETRY_AFTER : 0 });
+}
+
+function toRefusal(address: string, status: number, problem: Record<string, unknown>): Failure {
   const reason = typeof problem.reason === "string" ? problem.reason : (DENIALS[status] ?? "");
   const detail = typeof problem.detail === "string" ? problem.detail : `status ${status}`;
   const failure = new Failure(`${address}: ${detail.replace(/\p{Cc}/gu, " ")}`, reason, problem);

@@ -31,9 +31,13 @@ export type WireOperation = Pick<Operation, "index" | "time" | "subject" | "head
   submission_continues?: boolean;
 };
 
+const encoder = new TextEncoder();
+/** A byte-order mark is a part of the text. */
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
 /** JSON has bytes as text if they are UTF-8, and otherwise in base64. */
 export function toBytes(text: string | undefined, base64 = ""): Uint8Array {
-  if (text !== undefined) return new TextEncoder().encode(text);
+  if (text !== undefined) return encoder.encode(text);
   const binary = atob(base64);
   const bytes = new Uint8Array(binary.length);
   for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
@@ -52,16 +56,19 @@ function toBase64(bytes: Uint8Array): string {
   return btoa(binary);
 }
 
-export function fromWire(wire: WireOperation): Operation {
+export function fromWire(wire: WireOperation, attachment?: Uint8Array): Operation {
   const { index, time, subject, headers, submitter } = wire;
-  const data = toBytes(wire.data, wire.data_base64);
-  const text = wire.data ?? new TextDecoder().decode(data);
+  const data = attachment ?? toBytes(wire.data, wire.data_base64);
+  const text = wire.data ?? decoder.decode(data);
   const operation = { index, time, subject, headers, submitter, data, text, submissionContinues: wire.submission_continues ?? false };
   return wire.erased ? { ...operation, erased: true } : operation;
 }
 
+export function viewBytes(view: ArrayBufferView): Uint8Array {
+  return new Uint8Array(view.buffer, view.byteOffset, view.byteLength);
+}
+
 export function toWire({ data, subject, headers }: NewOperation): object {
   if (!ArrayBuffer.isView(data)) return { data, subject, headers };
-  const bytes = new Uint8Array(data.buffer, data.byteOffset, data.byteLength);
-  return { data_base64: toBase64(bytes), subject, headers };
+  return { data_base64: toBase64(viewBytes(data)), subject, headers };
 }

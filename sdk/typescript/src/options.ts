@@ -30,6 +30,8 @@ export interface ClientOptions {
   logger?: Logger;
   /** Replaces the global `fetch`, for example to send cookies. */
   fetch?: Fetch;
+  /** Whether concurrent reads and appends share requests; true by default. Turn it off if `fetch` depends on the caller's async context. */
+  shareRequests?: boolean;
   /**
    * The module `@opentelemetry/api`. With it, an append stores the active context in the headers `traceparent` and `tracestate`, and a
    * handler runs in the context of its operation.

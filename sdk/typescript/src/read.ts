@@ -3,6 +3,7 @@
 import { now } from "./clock.js";
 import { aborted, Attempts, type Cluster, Limit, type Request, sleep } from "./cluster.js";
 import { Failure, refusal } from "./failure.js";
+import type { Loads } from "./loads.js";
 import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation, type WireOperation } from "./operation.js";
 import type { CallOptions } from "./options.js";
@@ -141,23 +142,15 @@ class ExpiryTracker {
   }
 }
 
-export async function read(cluster: Cluster, selection: Selection, options: CallOptions): Promise<History> {
-  type Page = {
-    operations: WireOperation[];
-    next: number | null;
-    searched_through: number;
-    expired_through?: number;
-    expiry_checksum?: number;
-  };
+export async function read(loads: Loads, selection: Selection, options: CallOptions): Promise<History> {
   checkFilter(selection, options);
   const operations: Operation[] = [];
   const expiry = new ExpiryTracker(selection);
-  for (;;) {
-    const request = { action: "read", path: "/v1/operations", query: { ...toQuery(selection), ...expiry.query, page: true } };
-    const page = await cluster.call<Page>(request, options, (it) => Array.isArray(it.operations));
+  for (let position: "first" | "further" = "first"; ; position = "further") {
+    const page = await loads.page({ ...toQuery(selection), ...expiry.query }, position, options);
     expiry.observe(page.expired_through, page.expiry_checksum);
-    operations.push(...page.operations.map(fromWire));
-    if (page.next === null) return { operations, searchedThrough: page.searched_through, ...expiry.result };
+    operations.push(...page.operations);
+    if (!page.next) return { operations, searchedThrough: page.searched_through, ...expiry.result };
     selection = { ...selection, from: page.next, since: undefined, last: undefined };
   }
 }

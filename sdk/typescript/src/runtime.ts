@@ -1,6 +1,7 @@
 // The parts of Node.js that Deno and Bun have too. An import would keep browsers and bundlers from loading the package.
 
 interface Builtins {
+  async_hooks: typeof import("node:async_hooks");
   crypto: typeof import("node:crypto");
   dns: typeof import("node:dns");
   fs: typeof import("node:fs");
@@ -21,6 +22,9 @@ const runtime = globalThis as Runtime;
 export function builtin<Name extends keyof Builtins>(name: Name): Builtins[Name] | undefined {
   return runtime.process?.getBuiltinModule?.(`node:${name}`) as Builtins[Name] | undefined;
 }
+
+/** Runs work for several callers in the async context of none, so that it cannot take the credentials or the trace of one. */
+export const outsideOfCalls: (work: () => void) => void = builtin("async_hooks")?.AsyncLocalStorage.snapshot() ?? ((work) => work());
 
 /** For the options that name files. */
 export function requireBuiltin<Name extends keyof Builtins>(name: Name): Builtins[Name] {

@@ -87,7 +87,7 @@ export function tlsFetch({ caFile, certificateFile, keyFile }: ClientOptions, lo
           request.destroy();
         };
         signal?.addEventListener("abort", abort);
-        request.on("response", resolve).on("error", reject).end(body as string | undefined);
+        request.on("response", resolve).on("error", reject).end(body as string | Uint8Array | undefined);
       });
       hasResponse = true;
       if ((message.statusCode ?? 0) >= FIRST_SERVER_ERROR) avoidPeer();

@@ -12,6 +12,7 @@ export interface Call {
   operations?: GivenOperation[];
   conditions?: { subject: string; unchanged_since: number }[];
   wait?: boolean;
+  idempotency_key?: string;
   subjects?: string[];
   prefixes?: string[];
   from?: number;
@@ -120,7 +121,8 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
   switch (call.call) {
     case "append": {
       const unchangedSince = Object.fromEntries((call.conditions ?? []).map((it) => [it.subject, it.unchanged_since]));
-      const { firstIndex, results } = await client.append(call.operations?.map(toAppend) ?? [], { unchangedSince, wait, timeout });
+      const options = { unchangedSince, wait, timeout, idempotencyKey: call.idempotency_key };
+      const { firstIndex, results } = await client.append(call.operations?.map(toAppend) ?? [], options);
       return { first_index: firstIndex, results: results.map((it) => it && new TextDecoder().decode(it)) };
     }
     case "read": {
@@ -195,6 +197,7 @@ export async function answer(addresses: string, call: Call): Promise<CallResult>
   } catch (error) {
     if (!(error instanceof RaftlogError)) throw error;
     if (error instanceof ExpiredError) return { error: error.reason, message: error.message, expired: error.expiredThrough };
-    return { ...error.details, error: error.reason, message: error.message, appended: error instanceof AppendError ? error.appended : null };
+    const outcome = error instanceof AppendError ? { appended: error.appended, idempotency_key: error.idempotencyKey } : { appended: null };
+    return { ...error.details, error: error.reason, message: error.message, ...outcome };
   }
 }

@@ -60,12 +60,13 @@ function mount(t: TestContext, files: Record<string, string | Buffer> = { "ca.cr
   return directory;
 }
 
-const acknowledge: RequestListener = (_, response) => void response.end('{"first_index": 1}');
+const acknowledge: RequestListener = (_, response) => void response.end('{"outcomes": [{"first_index": 1}]}');
 
-/** Without an identity, it has no TLS. `seen` gets the token or the certificate of each request. */
+/** Without an identity, it has no TLS. `seen` gets the token or the certificate of each request, except those for sessions. */
 async function startNode(t: TestContext, identity: typeof ours | undefined, respond = acknowledge) {
   const seen: unknown[] = [];
   const listener: RequestListener = (request, response) => {
+    if (request.url?.startsWith("/v1/sessions")) return void response.end('{"client_id": "a"}');
     seen.push(request.headers.authorization ?? (identity && (request.socket as TLSSocket).getPeerX509Certificate()?.subject));
     respond(request, response);
   };
@@ -233,9 +234,13 @@ await test("with the volume, a call shares connections, follows no redirect, and
 
   for (const begin of [(): void => undefined, (response: ServerResponse): void => void response.write("{")]) {
     const stop = new AbortController();
-    const silent = await startNode(t, ours, (_, response) => begin(response));
+    const arrived = Promise.withResolvers<ServerResponse>();
+    const silent = await startNode(t, ours, (_, response) => {
+      begin(response);
+      arrived.resolve(response);
+    });
     const call = new Client(silent.address).append(PAID, { signal: stop.signal });
-    const [, response] = (await once(silent.server, "request")) as [unknown, ServerResponse];
+    const response = await arrived.promise;
     stop.abort();
     await Promise.all([assert.rejects(call, { reason: "ABORTED", appended: "unknown" }), once(response, "close")]);
   }

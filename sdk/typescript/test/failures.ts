@@ -19,6 +19,8 @@ import { describe, trace } from "../src/thrown.js";
 
 const PATIENCE = { timeout: 40_000 };
 const EVENT = 'id: 1\ndata: {"index": 1, "data": "a"}\n\n';
+/** It opens a session, and answers an append. */
+const ACCEPTED = '{"client_id": "a", "outcomes": [{"first_index": 1}]}';
 const logger = { warn: (): void => undefined };
 
 async function listen(t: TestContext, server: Server): Promise<string> {
@@ -56,7 +58,8 @@ await test("a rejected append is not retried at the last moment after a late tim
   let requests = 0;
   const blockEventLoop = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, timeout);
   const rejection = Response.json({ reason: "NO_LEADER", appended: "no" }, { status: 503 });
-  const fetch = (): Promise<Response> => {
+  const fetch = (url: string): Promise<Response> => {
+    if (url.includes("/v1/sessions")) return Promise.resolve(new Response(ACCEPTED));
     if (++requests > 1) return Promise.reject(new Error("cut off"));
     setTimeout(blockEventLoop);
     return Promise.resolve(rejection);
@@ -70,9 +73,9 @@ await test("a redirect is not followed, and the next node is asked", async (t) =
     paths.push(request.url?.split("?")[0]);
     response.writeHead(307, { location: "/elsewhere" }).end();
   });
-  const sound = createServer((_, response) => void response.end('{"first_index": 1}'));
+  const sound = createServer((_, response) => void response.end(ACCEPTED));
   await new Client([await listen(t, moved), await listen(t, sound)]).append({ data: "a" });
-  assert.deepEqual(paths, ["/v1/submissions"]);
+  assert.deepEqual(paths, ["/v1/sessions"]);
 });
 
 await test("Retry-After holds back the repetitions at that node, and at no other", PATIENCE, async (t) => {
@@ -92,9 +95,9 @@ await test("Retry-After holds back the repetitions at that node, and at no other
 
   const asked = { busy: 0, flaky: 0 };
   const busy = createServer((_, response) => void response.writeHead(503, { "retry-after": "100" }).end(String(++asked.busy)));
-  const flaky = createServer((_, response) => void response.writeHead(++asked.flaky < 3 ? 502 : 200).end('{"first_index": 1}'));
+  const flaky = createServer((_, response) => void response.writeHead(++asked.flaky < 3 ? 502 : 200).end(ACCEPTED));
   await new Client([await listen(t, busy), await listen(t, flaky)]).append({ data: "a" });
-  assert.deepEqual(asked, { busy: 1, flaky: 3 });
+  assert.deepEqual(asked, { busy: 1, flaky: 4 });
 });
 
 await test("nothing is appended without a TLS handshake, and the error has its cause and its caller", async (t) => {

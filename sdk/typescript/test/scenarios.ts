@@ -1,10 +1,11 @@
-// The scenarios of tests/processes/tests/main/sdk_scenarios that apply over HTTP: all but those about sessions, shared requests and
-// queries. The misbehaving server there speaks only gRPC.
+// The scenarios of tests/processes/tests/main/sdk_scenarios that apply over HTTP: all but those about queries.
+// The misbehaving server there speaks only gRPC.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 
 import type { CallResult, Call } from "./calls.js";
-import type { Nodes, Trick } from "./server.js";
+import { FORBIDDEN_SUBJECT, LONG_SUBJECT, type Nodes, type Trick } from "./server.js";
 
 export interface Stage {
   nodes: Nodes;
@@ -29,6 +30,7 @@ const FINAL = {
 };
 
 const append = (data: string, more: Partial<Call> = {}): Partial<Call> => ({ call: "append", operations: [{ data }], ...more });
+const load = (subject: string, more: Partial<Call> = {}): Partial<Call> => ({ call: "read", subjects: [subject], ...more });
 const indexes = (answer: CallResult): unknown => (answer.operations as CallResult[] | undefined)?.map((it) => it.index) ?? answer;
 
 /** Checks that the answer has these fields. It may have others. */
@@ -40,6 +42,24 @@ async function isAppendedOnce({ nodes, call }: Stage, tricks: Trick[]): Promise<
   nodes.begin(tricks);
   has(await call(append("a")), { first_index: 1 });
   assert.deepEqual([nodes.log.length, nodes.next], [1, []]);
+}
+
+/** Returns the key of an append of "a" that is in the log, and whose outcome is unknown. */
+async function loseAppend({ nodes, call }: Stage): Promise<string> {
+  nodes.begin([LOST, { status: 401 }]);
+  const answer = await call(append("a"));
+  has(answer, { appended: "unknown" });
+  return String(answer.idempotency_key);
+}
+
+/** Makes the calls while the nodes hold back their responses, until a request has several items. */
+async function together({ nodes, call }: Stage, calls: Partial<Call>[]): Promise<CallResult[]> {
+  const shared = Promise.withResolvers<void>();
+  nodes.held = shared.promise;
+  const answers = Promise.all(calls.map(call));
+  while (!nodes.sizes.some((size) => size > 1)) await once(nodes.arrivals, "request");
+  shared.resolve();
+  return answers;
 }
 
 export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
@@ -54,9 +74,12 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
 
   async "final refusals are not retried, and most say nothing about an earlier attempt"({ nodes, call }) {
     for (const [reason, status] of Object.entries(FINAL)) {
-      nodes.begin([], { status, reason });
-      has(await call(append("a")), { error: reason, appended: "no" });
-      assert.equal(nodes.requests, 1);
+      for (const isOfItems of [false, true]) {
+        nodes.begin([], { status, reason, isOfItems });
+        has(await call(append("a")), { error: reason, appended: "no" });
+        // A client whose identity has changed needs a new session.
+        assert.equal(nodes.requests, reason === "FORBIDDEN" ? 2 : 1);
+      }
     }
     for (const [reason, status] of Object.entries(FINAL)) {
       nodes.begin([{ ends: "broken" }], { status, reason });
@@ -68,6 +91,7 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
     const uncertain = ["LEADERSHIP_LOST", "STOPPING", "OF_A_LATER_VERSION"].map((reason): Trick => ({ status: 504, reason, appended: "unknown" }));
     for (const trick of [...uncertain, { status: 502 }, { ends: "early" } as const]) await isAppendedOnce(stage, [{ ...trick, appends: true }]);
     await isAppendedOnce(stage, [LOST, NO_LEADER, BUSY, LOST]);
+    await isAppendedOnce(stage, [{ ...uncertain[0], isOfItems: true }, { ...BUSY, isOfItems: true }]);
   },
 
   async "a silent node is left"(stage) {
@@ -114,12 +138,65 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
     has(await call(waiting), { appended: "yes", first_index: 1 });
   },
 
-  async "concurrent calls are appended once each"({ nodes, call }) {
-    nodes.begin([LOST, BUSY, LOST]);
-    const data = Array.from({ length: 20 }, (_, number) => `n${number}`);
-    const answers = await Promise.all(data.map((it) => call(append(it))));
-    assert.deepEqual(answers.map((answer) => nodes.log[Number(answer.first_index) - 1]?.data), data);
-    assert.equal(nodes.log.length, data.length);
+  async "concurrent appends share requests, need no keys, and are appended once each"(stage) {
+    const { nodes } = stage;
+    const data = Array.from({ length: 100 }, (_, number) => `n${number}`);
+    for (const tricks of [[], [{}, LOST, BUSY, LOST]]) {
+      nodes.begin(tricks, undefined, ["s"]);
+      const conflict = append("x", { conditions: [{ subject: "s", unchanged_since: 0 }] });
+      const key = crypto.randomUUID();
+      const answers = await together(stage, [...data.map((it) => append(it)), conflict, append("keyed", { idempotency_key: key })]);
+      assert.deepEqual(answers.map((it) => it.error ?? nodes.log[Number(it.first_index) - 1]?.data), [...data, "CONDITION_FAILED", "keyed"]);
+      assert.deepEqual([nodes.log.length, new Set(nodes.keys)], [data.length + 2, new Set([key])]);
+    }
+  },
+
+  async "an expired session is replaced, unless an attempt may be in it"(stage) {
+    const { nodes, call } = stage;
+    await isAppendedOnce(stage, []);
+    nodes.sessions.clear();
+    await isAppendedOnce(stage, []);
+    nodes.begin([LOST]);
+    nodes.arrivals.once("request", () => nodes.sessions.clear());
+    const unknown = await call(append("a"));
+    has(unknown, { error: "SESSION_EXPIRED", appended: "unknown" });
+    has(await call(append("a", { idempotency_key: String(unknown.idempotency_key) })), { appended: "unknown" });
+    has(await call(append("b")), { first_index: 2 });
+  },
+
+  async "the key of an error repeats its append, also after later ones"(stage) {
+    const { nodes, call } = stage;
+    const key = await loseAppend(stage);
+    for (const index of [2, 3]) has(await call(append("b")), { first_index: index });
+    has(await call(append("a", { idempotency_key: key })), { first_index: 1 });
+    nodes.begin([{ status: 401 }]);
+    const refused = await call(append("a"));
+    has(await call(append("b")), { first_index: 1 });
+    has(await call(append("a", { idempotency_key: String(refused.idempotency_key) })), { first_index: 2 });
+  },
+
+  async "concurrent loads share requests, and each gets its own outcome"(stage) {
+    const subjects = Array.from({ length: 100 }, (_, number) => `s/${number}`);
+    subjects.splice(10, 2, LONG_SUBJECT, FORBIDDEN_SUBJECT);
+    stage.nodes.begin([], undefined, subjects);
+    const answers = await together(stage, subjects.map((it) => load(it)));
+    const expected = subjects.map((it, before) => (it === FORBIDDEN_SUBJECT ? "FORBIDDEN" : [[before + 1], subjects.length]));
+    assert.deepEqual(answers.map((it) => it.error ?? [indexes(it), it.searched_through]), expected);
+  },
+
+  async "a load joins no request that was sent, and another's timeout does not end it"({ nodes, call }) {
+    nodes.begin([], undefined, ["s"]);
+    const released = Promise.withResolvers<void>();
+    nodes.held = released.promise;
+    const earlier = call(load("s"));
+    await once(nodes.arrivals, "request");
+    nodes.log.push({ index: 2, subject: "s", data: "b" });
+    const later = [call(load("s")), call(load("s"))];
+    has(await call(load("s", { timeout_ms: SHORT })), { error: "TIMED_OUT" });
+    released.resolve();
+    assert.deepEqual((await Promise.all(later)).map(indexes), [[1, 2], [1, 2]]);
+    // On a busy host, it may have been repeated.
+    assert.ok((await earlier).operations);
   },
 
   async "reads and watches continue after a break"({ nodes, call }) {
@@ -162,5 +239,22 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
       has(await call({ call: "consume", name: "refused", concurrency: 1 }), { error: reason });
       assert.deepEqual(nodes.next, []);
     }
+  },
+
+  // It is the last, because a client remembers that routes are missing.
+  async "without the routes for shared requests, only an append that may be in its session waits for them"(stage) {
+    const { nodes, call } = stage;
+    nodes.begin([LOST]);
+    let refusals = 0;
+    nodes.lacksRoutes = () => nodes.log.length > 0 && ++refusals <= 2;
+    has(await call(append("a")), { first_index: 1 });
+    assert.deepEqual([nodes.log.length, nodes.keys], [1, []]);
+
+    nodes.lacksRoutes = () => true;
+    await isAppendedOnce(stage, [LOST]);
+    has(await call(append("a", { idempotency_key: await loseAppend(stage) })), { first_index: 1 });
+    nodes.begin([], undefined, ["s"]);
+    const answers = await Promise.all(Array.from({ length: 50 }, () => call(load("s"))));
+    assert.deepEqual(answers.map(indexes), answers.map(() => [1]));
   },
 };

@@ -1,0 +1,53 @@
+// A submission in the HTTP API, and the response to it.
+
+import { type NewOperation, toWire, viewBytes } from "./operation.js";
+
+/** Shorter data gain little from an attachment. */
+const ATTACHED_BYTES_MIN = 1 << 10;
+
+export interface WireAppended {
+  first_index: number;
+  /** Null for a repeat in a session, if the leader has dropped the entry from its own log. */
+  time: string | null;
+  due_time?: string;
+  cancelled?: boolean;
+  executed?: boolean;
+  cause?: string;
+  detail?: string;
+  results?: ({ result?: string; result_base64?: string } | null)[];
+}
+
+/** An operation in JSON, or one whose data can be an attachment. */
+type EncodedOperation = string | (NewOperation & { data: Uint8Array });
+
+function encode(operation: NewOperation): EncodedOperation {
+  const { data, subject, headers } = operation;
+  if (!ArrayBuffer.isView(data) || data.byteLength < ATTACHED_BYTES_MIN) return JSON.stringify(toWire(operation));
+  return { ...(JSON.parse(JSON.stringify({ subject, headers })) as object), data: viewBytes(data).slice() };
+}
+
+/** It copies its arguments, so the caller may change them while it waits. */
+export class Submission {
+  /** Its approximate size in a request. */
+  readonly bytes: number;
+  readonly #operations: EncodedOperation[];
+  readonly #conditions: string;
+
+  constructor(operations: readonly NewOperation[], unchangedSince: Record<string, number>) {
+    this.#operations = operations.map(encode);
+    // JSON would leave out an index that is undefined. The node refuses null.
+    this.#conditions = JSON.stringify(Object.entries(unchangedSince).map(([subject, index]) => ({ subject, unchanged_since: index ?? null })));
+    const size = (it: EncodedOperation): number => (typeof it === "string" ? it.length : it.data.length + JSON.stringify(it.headers ?? {}).length);
+    this.bytes = this.#operations.reduce((sum, it) => sum + size(it), this.#conditions.length);
+  }
+
+  /** The fields `operations` and `conditions`. Long binary data are added to `attachments`, or without that are in base64. */
+  fields(attachments?: Uint8Array[]): string {
+    const operations = this.#operations.map((operation) => {
+      if (typeof operation === "string") return operation;
+      const { data, ...rest } = operation;
+      return JSON.stringify(attachments ? { ...rest, data_attachment: attachments.push(data) - 1 } : toWire(operation));
+    });
+    return `"operations":[${operations.join()}],"conditions":${this.#conditions}`;
+  }
+}
