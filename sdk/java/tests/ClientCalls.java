@@ -35,6 +35,9 @@ record ClientCalls(RaftlogClient client, DriverCall call) {
     if (call.wait) {
       append.waitForExecution();
     }
+    if (call.idempotencyKey != null) {
+      append.idempotencyKey(call.idempotencyKey);
+    }
     Appended appended = client.append(append.build());
     List<String> results =
         appended.results().stream()

@@ -22,6 +22,7 @@ final class DriverCall {
   List<GivenOperation> operations = List.of();
   List<GivenCondition> conditions = List.of();
   boolean wait;
+  String idempotencyKey;
 
   String subject;
   String[] subjects;

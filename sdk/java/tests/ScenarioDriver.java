@@ -107,6 +107,7 @@ record ScenarioDriver(RaftlogClient client, WorkerCalls workers) {
       fields.put("expired", expired.expiredThrough());
     }
     if (error instanceof AppendException append) {
+      fields.put("idempotency_key", append.idempotencyKey());
       fields.put(
           "appended",
           switch (append.outcome()) {

@@ -81,7 +81,7 @@ public final class Append {
 
     /**
      * Sets a key of 1 to 256 characters of printable ASCII. A repeat with the same key appends
-     * nothing, and gets the first result. By default, each call has a random key.
+     * nothing, and gets the first result.
      */
     public Builder idempotencyKey(String key) {
       if (!KEY.matcher(key).matches()) {

@@ -1,53 +1,127 @@
 package io.raftlog;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
-import java.util.ArrayList;
-import java.util.List;
-import java.util.Map;
+import java.util.Set;
 import java.util.UUID;
 import java.util.function.Function;
 
-/** All attempts of an append have one idempotency key, so the cluster appends it at most once. */
+/**
+ * All attempts of an append that may take effect have one sequence or one idempotency key, so the
+ * cluster appends it at most once.
+ */
 final class AppendCall {
+  /** The session has ended, or belongs to an identity that the client had before. */
+  private static final Set<String> SESSION_REFUSALS = Set.of("SESSION_EXPIRED", "FORBIDDEN");
+
+  private static final Request ANY_REQUEST = Request.post("append", "/v1/appends");
+
   private final Cluster cluster;
-  private final Traces traces;
-  private final Append append;
-  private final String key;
+  private final Appends appends;
+  private final Submission submission;
   private final Attempts attempts;
+
+  /** It is null until an attempt needs it, unless the application has given a key. */
+  private Submission.Name name;
+
+  private boolean wasRefused;
   private Json committed;
 
-  AppendCall(Cluster cluster, Traces traces, Append append) {
+  AppendCall(Cluster cluster, Appends appends, Traces traces, Append append) {
     this.cluster = cluster;
-    this.traces = traces;
-    this.append = append;
-    key = append.idempotencyKey.orElseGet(() -> UUID.randomUUID().toString());
+    this.appends = appends;
+    submission =
+        new Submission(
+            traces.attach(append.operations), append.conditions, append.waitsForExecution);
+    name = append.idempotencyKey.map(AppendCall::toName).orElse(null);
     attempts = new Attempts(cluster);
+    // Only an earlier call whose submission may be in the log gives out its ticket.
+    attempts.isUncertain = name instanceof Session.Ticket;
+  }
+
+  private static Submission.Name toName(String key) {
+    return Session.Ticket.fromKey(key)
+        .map(Submission.Name.class::cast)
+        .orElse(new Submission.Key(key));
   }
 
   <T> T run(Function<Json, T> decode) {
-    Request request = toRequest(traces.attach(append.operations));
+    Cluster.Attempt<T> attempt =
+        (address, _, end) -> {
+          Json response = send(address, end);
+          try {
+            return decode.apply(checkExecuted(response));
+          } catch (Json.MalformedException error) {
+            attempts.isUncertain = true;
+            throw Failure.ofMalformed(address, error);
+          }
+        };
     try {
-      return cluster.call(
-          request, cluster.timeout(), decode.compose(this::checkExecuted), attempts);
+      T result = cluster.callWith(ANY_REQUEST, cluster.timeout(), attempt, attempts);
+      endTicket();
+      return result;
     } catch (RaftlogException error) {
       throw withOutcome(error);
     }
   }
 
-  private Request toRequest(List<NewOperation> operations) {
-    List<Object> conditions = new ArrayList<>();
-    append.conditions.forEach(
-        (subject, index) -> conditions.add(Map.of("subject", subject, "unchanged_since", index)));
-    List<?> encoded = operations.stream().map(NewOperation::toJson).toList();
-    Request request =
-        Request.post("append", "/v1/submissions")
-            .header("idempotency-key", new String(Json.write(key), UTF_8))
-            .json(Map.of("operations", encoded, "conditions", conditions));
-    // The node reports the commit before the client leaves it as silent.
-    return append.waitsForExecution
-        ? request.query("wait", "executed").query("timeout", "2s")
-        : request;
+  private Json send(String address, Deadline end) throws InterruptedException {
+    // A call that may be in its session has to stay there.
+    boolean mayMove = !attempts.isUncertain;
+    boolean lacksRoute = appends.route.isMissing();
+    if (lacksRoute && mayMove) {
+      moveToKey();
+    }
+    // A node without the route may also break the connection while the body arrives.
+    if (name instanceof Submission.Key key && (lacksRoute || attempts.best != null)) {
+      Request request = submission.toSubmissionsRequest(key);
+      return cluster.exchange(address, request, end, Response::json, attempts);
+    }
+    try {
+      if (name == null) {
+        name = appends.sessions.begin(address, end);
+      }
+      return appends.send(new Submission.Named(submission, name), address, end, attempts);
+    } catch (Failure failure) {
+      if (appends.route.observe(failure)) {
+        if (!mayMove) {
+          throw new Failure(
+              address + ": it lacks /v1/appends, where this append has to be repeated", "");
+        }
+        attempts.isUncertain = false;
+      } else if (!leavesSession(failure)) {
+        throw failure;
+      }
+      return send(address, end);
+    }
+  }
+
+  /** Returns whether the call begins again in another session, which it does at most once. */
+  private boolean leavesSession(Failure failure) {
+    if (!(name instanceof Session.Ticket ticket) || !SESSION_REFUSALS.contains(failure.reason())) {
+      return false;
+    }
+    appends.sessions.leave(ticket.session());
+    if (attempts.isUncertain || wasRefused) {
+      return false;
+    }
+    wasRefused = true;
+    endTicket();
+    return true;
+  }
+
+  /** For a submission that is in the log, or certainly not. */
+  private void endTicket() {
+    if (name instanceof Session.Ticket ticket) {
+      ticket.session().end(ticket.sequence());
+      name = null;
+    }
+  }
+
+  /** While nothing is appended, any new key is safe. */
+  private void moveToKey() {
+    endTicket();
+    if (name == null) {
+      name = new Submission.Key(UUID.randomUUID().toString());
+    }
   }
 
   private Json checkExecuted(Json response) {
@@ -55,7 +129,8 @@ final class AppendCall {
       throw new Json.MalformedException("first_index is missing");
     }
     committed = response;
-    if (!append.waitsForExecution || response.flag("executed")) {
+    attempts.isUncertain = true;
+    if (!submission.waits() || response.flag("executed")) {
       return response;
     }
     var failure = new Failure(response.text("detail", "it is not executed"), "NOT_EXECUTED");
@@ -63,21 +138,23 @@ final class AppendCall {
     throw failure;
   }
 
+  /** A submission that may be in the log keeps its ticket, so the cluster remembers it. */
   private AppendException withOutcome(RaftlogException error) {
     if (committed != null) {
       var late =
           new RaftlogException(
               error.getMessage(), "NOT_EXECUTED", committed.asTexts(), error.getCause());
-      return new AppendException(late, AppendException.Outcome.APPENDED, key);
+      return new AppendException(late, AppendException.Outcome.APPENDED, name.toKey());
     }
-    // The leader finds a repeated key before it rejects for these two reasons.
+    // The leader finds a repeat before it rejects for these two reasons.
     // Other reasons say nothing about an earlier attempt.
-    if (error.reason().equals("CONDITION_FAILED")) {
-      return new ConditionFailedException(error, key);
+    boolean isConflict = error.reason().equals("CONDITION_FAILED");
+    if (attempts.isUncertain && !isConflict && !error.reason().equals("IDEMPOTENCY_KEY_REUSED")) {
+      return new AppendException(error, AppendException.Outcome.UNKNOWN, name.toKey());
     }
-    boolean isUnknown = attempts.isUncertain && !error.reason().equals("IDEMPOTENCY_KEY_REUSED");
-    var outcome =
-        isUnknown ? AppendException.Outcome.UNKNOWN : AppendException.Outcome.NOT_APPENDED;
-    return new AppendException(error, outcome, key);
+    moveToKey();
+    return isConflict
+        ? new ConditionFailedException(error, name.toKey())
+        : new AppendException(error, AppendException.Outcome.NOT_APPENDED, name.toKey());
   }
 }

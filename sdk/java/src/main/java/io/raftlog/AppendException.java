@@ -38,7 +38,10 @@ public class AppendException extends RaftlogException {
     return outcome;
   }
 
-  /** Returns the key with which it is safe to repeat the append. */
+  /**
+   * Returns the key with which it is safe to repeat the append. Unless you have chosen it, only
+   * this SDK and that for TypeScript know it.
+   */
   public String idempotencyKey() {
     return idempotencyKey;
   }

@@ -9,7 +9,8 @@ import java.util.Optional;
  * A committed append.
  *
  * @param firstIndex the index of its first operation, which the others follow
- * @param time the time of its operations
+ * @param time the time of its operations; the epoch in the rare case that the leader no longer
+ *     knows it when a retry arrives
  * @param results after {@link Append.Builder#waitForExecution}, each operation's result if it has
  *     one
  */

@@ -10,6 +10,11 @@ import java.util.function.Function;
 
 /** Repeats requests. Any node serves any request, so the client stays with one until that fails. */
 final class Cluster {
+  /** One attempt of a call, which throws a {@link Failure} if it has no result by its end. */
+  interface Attempt<T> {
+    T make(String address, Request prepared, Deadline end) throws InterruptedException;
+  }
+
   /** The nanoseconds of this time still fit into a long. */
   static final Duration FOREVER = Duration.ofDays(36_500);
 
@@ -24,7 +29,7 @@ final class Cluster {
   /** With a short timeout, this part of it takes the place of {@link #ATTEMPT_MIN}. */
   private static final int ATTEMPT_MIN_DIVISOR = 4;
 
-  /** Each attempt takes a connection, and there may be a million virtual threads. */
+  /** Each attempt may take a connection, and there may be a million virtual threads. */
   private static final int CONCURRENT_ATTEMPTS_MAX = 128;
 
   private final List<String> addresses;
@@ -96,8 +101,15 @@ final class Cluster {
 
   /** Repeats a request until a node serves or rejects it. The decoder may fail an attempt. */
   <T> T callRaw(Request request, Duration limit, Function<Response, T> decode, Attempts attempts) {
+    Attempt<T> attempt =
+        (address, prepared, end) -> exchange(address, prepared, end, decode, attempts);
+    return callWith(request, limit, attempt, attempts);
+  }
+
+  /** Like {@link #callRaw}, with a function that makes each attempt. */
+  <T> T callWith(Request request, Duration limit, Attempt<T> attempt, Attempts attempts) {
     try {
-      return repeat(request, limit, decode, attempts);
+      return repeat(request, limit, attempt, attempts);
     } catch (InterruptedException error) {
       throw interrupted(request.action(), error);
     }
@@ -110,8 +122,7 @@ final class Cluster {
         "cannot " + action + ": the thread was interrupted", "ABORTED", Map.of(), error);
   }
 
-  private <T> T repeat(
-      Request request, Duration limit, Function<Response, T> decode, Attempts attempts)
+  private <T> T repeat(Request request, Duration limit, Attempt<T> attempt, Attempts attempts)
       throws InterruptedException {
     Duration total = limit.plus(request.waiting());
     Duration reserve = Deadline.min(ATTEMPT_MIN, limit.dividedBy(ATTEMPT_MIN_DIVISOR));
@@ -133,7 +144,7 @@ final class Cluster {
         Request prepared = attempts.prepare(request);
         silence = Deadline.after(attemptLimit.plus(prepared.waiting()));
         Deadline end = Deadline.after(Deadline.min(silence.left(), deadline.left()));
-        return attempt(address, prepared, end, decode, attempts);
+        return attempt.make(address, prepared, end);
       } catch (Failure failure) {
         if (silence.hasPassed()) {
           attemptLimit = attemptLimit.multipliedBy(2);
@@ -154,7 +165,8 @@ final class Cluster {
     throw attempts.timedOut(request.action());
   }
 
-  private <T> T attempt(
+  /** Makes one request, and notes in the attempts if its failure may have an effect. */
+  <T> T exchange(
       String address,
       Request request,
       Deadline end,

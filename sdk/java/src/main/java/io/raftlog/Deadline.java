@@ -22,6 +22,6 @@ record Deadline(long nanoTime) {
   }
 
   boolean hasPassed() {
-    return left().isZero();
+    return nanoTime - System.nanoTime() <= 0;
   }
 }

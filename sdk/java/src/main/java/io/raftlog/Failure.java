@@ -39,6 +39,12 @@ final class Failure extends RaftlogException {
   /** A wrong header of a proxy must not stop a worker for days. */
   private static final Duration RETRY_AFTER_MAX = Duration.ofMinutes(5);
 
+  private static final Set<Integer> TEMPORARY_STATUSES = Set.of(429, 503);
+  private static final Duration ITEM_RETRY_AFTER = Duration.ofSeconds(1);
+
+  /** The status of the whole response, or 0. */
+  int responseStatus;
+
   boolean isUncertain = true;
   boolean isFinal;
   Duration retryAfter = Duration.ZERO;
@@ -62,6 +68,19 @@ final class Failure extends RaftlogException {
     } catch (Json.MalformedException fromProxy) {
       problem = status == 414 || status == 431 ? HEAD_TOO_LONG : Map.of();
     }
+    return ofProblem(address, status, problem);
+  }
+
+  /** The failure of one item waits as long as Retry-After would say for a whole request. */
+  static Failure ofItem(String address, Json problem) {
+    Map<String, String> fields = problem.asTexts();
+    int status = (int) Json.numberOrZero(fields.getOrDefault("status", ""));
+    Failure failure = ofProblem(address, status, fields);
+    failure.retryAfter = TEMPORARY_STATUSES.contains(status) ? ITEM_RETRY_AFTER : Duration.ZERO;
+    return failure;
+  }
+
+  private static Failure ofProblem(String address, int status, Map<String, String> problem) {
     String reason = problem.getOrDefault("reason", DENIALS.getOrDefault(status, ""));
     String detail = problem.getOrDefault("detail", "status " + status);
     var failure = new Failure(address + ": " + detail, reason, problem, null);
@@ -76,6 +95,7 @@ final class Failure extends RaftlogException {
       return new Failure(address + ": unexpected redirect", "");
     }
     Failure failure = ofProblem(address, response.status(), new String(response.body(), UTF_8));
+    failure.responseStatus = response.status();
     failure.retryAfter =
         Deadline.min(Deadline.max(retryAfter(response.head()), Duration.ZERO), RETRY_AFTER_MAX);
     return failure;

@@ -198,7 +198,7 @@ final class Json {
 
   Optional<Instant> time(String name) {
     try {
-      return optionalText(name).map(Instant::parse);
+      return optionalText(name).map(WireTimes::parse);
     } catch (DateTimeException error) {
       throw new MalformedException(name + " is not a time");
     }

@@ -10,12 +10,16 @@ import java.util.Arrays;
 import java.util.Base64;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
 
 /** An operation to append. It is immutable. */
 public final class NewOperation {
+  /** Shorter data gain little from an attachment. */
+  private static final int ATTACHED_BYTES_MIN = 1 << 10;
+
   private final String subject;
   private final byte[] data;
   private final Map<String, String> headers;
@@ -102,14 +106,25 @@ public final class NewOperation {
     return headerBytes() + subject.getBytes(UTF_8).length + data.length;
   }
 
-  Map<String, Object> toJson() {
-    Map<String, Object> json = new LinkedHashMap<>();
-    var text = new String(data, UTF_8);
-    if (Arrays.equals(text.getBytes(UTF_8), data)) {
-      json.put("data", text);
-    } else {
-      json.put("data_base64", Base64.getEncoder().encodeToString(data));
+  /** Long data are added to the attachments. */
+  Map<String, Object> toJson(List<byte[]> attachments) {
+    if (data.length < ATTACHED_BYTES_MIN) {
+      return toJson();
     }
+    attachments.add(data);
+    return toJsonWith("data_attachment", attachments.size() - 1);
+  }
+
+  Map<String, Object> toJson() {
+    var text = new String(data, UTF_8);
+    return Arrays.equals(text.getBytes(UTF_8), data)
+        ? toJsonWith("data", text)
+        : toJsonWith("data_base64", Base64.getEncoder().encodeToString(data));
+  }
+
+  private Map<String, Object> toJsonWith(String dataField, Object value) {
+    Map<String, Object> json = new LinkedHashMap<>();
+    json.put(dataField, value);
     json.put("subject", subject.isEmpty() ? null : subject);
     json.put("headers", headers.isEmpty() ? null : new TreeMap<>(headers));
     return json;

@@ -34,13 +34,17 @@ public record Operation(
   }
 
   static Operation fromJson(Json json) {
+    return fromJson(json, json.bytes("data"));
+  }
+
+  static Operation fromJson(Json json, byte[] data) {
     return new Operation(
         json.number("index"),
         json.time("time").orElse(Instant.EPOCH),
         json.text("subject", ""),
         json.get("headers").asTexts(),
         json.text("submitter", ""),
-        json.bytes("data"),
+        data,
         json.flag("submission_continues"),
         json.flag("erased"));
   }

@@ -23,12 +23,16 @@ import javax.net.ssl.SSLContext;
 public final class RaftlogClient implements AutoCloseable {
   final Cluster cluster;
   final Traces traces;
+  private final Appends appends;
+  private final Loads loads;
   private final WorkerRegistry workers;
   private final boolean isView;
 
   private RaftlogClient(Cluster cluster, Traces traces) {
     this.cluster = cluster;
     this.traces = traces;
+    appends = new Appends(cluster);
+    loads = new Loads(cluster.transport());
     workers = new WorkerRegistry();
     isView = false;
   }
@@ -36,6 +40,8 @@ public final class RaftlogClient implements AutoCloseable {
   private RaftlogClient(RaftlogClient owner, Duration timeout) {
     cluster = owner.cluster.withTimeout(timeout);
     traces = owner.traces;
+    appends = owner.appends;
+    loads = owner.loads;
     workers = owner.workers;
     isView = true;
   }
@@ -82,7 +88,7 @@ public final class RaftlogClient implements AutoCloseable {
    * @throws AppendException after any other failure, and says whether anything was appended
    */
   public Appended append(Append append) {
-    return new AppendCall(cluster, traces, append).run(Appended::fromJson);
+    return new AppendCall(cluster, appends, traces, append).run(Appended::fromJson);
   }
 
   /**
@@ -92,7 +98,7 @@ public final class RaftlogClient implements AutoCloseable {
    * @throws ExpiredException if it needs expired operations
    */
   public History read(Selection selection) {
-    return ReadCall.run(cluster, selection);
+    return ReadCall.run(cluster, loads, selection);
   }
 
   /** Returns a watch of the selected operations, and then of new ones. Close it after use. */
@@ -140,7 +146,7 @@ public final class RaftlogClient implements AutoCloseable {
   }
 
   private PendingSchedule appendSetting(String subject, String name, NewOperation setting) {
-    var call = new AppendCall(cluster, traces, Append.builder().add(setting).build());
+    var call = new AppendCall(cluster, appends, traces, Append.builder().add(setting).build());
     return call.run(json ->
         new PendingSchedule(subject, name, Schedules.dueTime(json), json.number("first_index")));
   }
@@ -174,7 +180,7 @@ public final class RaftlogClient implements AutoCloseable {
    */
   public boolean cancelSchedule(String subject, String name) {
     Append append = Append.builder().add(NewOperation.scheduleCancellation(subject, name)).build();
-    return new AppendCall(cluster, traces, append).run(json -> json.flag("cancelled"));
+    return new AppendCall(cluster, appends, traces, append).run(json -> json.flag("cancelled"));
   }
 
   /** Returns a page of pending schedules. */

@@ -4,8 +4,10 @@ import static java.util.Objects.requireNonNull;
 
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.TreeMap;
 
@@ -59,6 +61,20 @@ public final class Selection {
         .query("prefix", prefixes)
         .query("to", to.isPresent() ? to.getAsLong() : null)
         .query("stale", isStale ? true : null);
+  }
+
+  /** Returns the item for a shared request, if this is a linearizable read of exact subjects. */
+  Optional<Map<String, ?>> toLoad() {
+    boolean hasOnlySubjects = !subjects.isEmpty() && prefixes.isEmpty();
+    if (!hasOnlySubjects || to.isPresent() || isStale || start.containsKey("since")) {
+      return Optional.empty();
+    }
+    Map<String, Object> load = new HashMap<>(start);
+    load.put("subjects", subjects);
+    load.put("skip_expired", skipsExpired ? true : null);
+    load.put("expired_through", expiredThrough == 0 ? null : expiredThrough);
+    load.put("expiry_checksum", expiryChecksum == 0 ? null : expiryChecksum);
+    return Optional.of(load);
   }
 
   private List<Object> values() {

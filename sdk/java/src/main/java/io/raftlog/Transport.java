@@ -71,6 +71,11 @@ final class Transport implements AutoCloseable {
     return exchange;
   }
 
+  /** Runs a task that waits only for exchanges, which a close ends. */
+  void execute(Runnable task) {
+    senders.execute(task);
+  }
+
   Optional<String> token() throws InterruptedException {
     return tokens == null ? Optional.empty() : Optional.of(tokens.get());
   }

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.time.DateTimeException;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -57,6 +58,16 @@ class CallRulesTest {
     assertEquals(
         Map.of("a", 3L),
         Append.builder().unchangedSince("a", 3).unchangedSince("a", 7).build().conditions);
+  }
+
+  @Test
+  void timesAreParsedAsByTheJdk() {
+    for (String time : List.of("2028-02-29T23:58:57.012345Z", "2026-01-31T12:00:00+01:00")) {
+      assertEquals(Instant.parse(time), WireTimes.parse(time));
+    }
+    for (String time : List.of("2027-02-29T23:58:57.012345Z", "2028-02-29T23:58:57.-12345Z")) {
+      assertThrows(DateTimeException.class, () -> WireTimes.parse(time));
+    }
   }
 
   @Test

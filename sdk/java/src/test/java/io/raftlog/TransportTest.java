@@ -88,8 +88,10 @@ class TransportTest {
     }
   }
 
+  /** With a key, the append needs no session. */
   private AppendException failedAppend() {
-    return assertThrows(AppendException.class, () -> client.append(PAID));
+    Append append = Append.builder().add(PAID).idempotencyKey("key").build();
+    return assertThrows(AppendException.class, () -> client.append(append));
   }
 
   @Test

@@ -39,7 +39,10 @@ import org.junit.jupiter.api.io.TempDir;
 @Timeout(value = 300, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
 class VolumeTest {
   private static final NewOperation PAID = NewOperation.of("orders/1", "paid");
-  private static final String APPENDED = "{\"first_index\":1,\"time\":\"2026-01-31T12:00:00Z\"}";
+
+  /** It opens a session, and responds to an append. */
+  private static final String APPENDED = "{\"client_id\":\"a\",\"outcomes\":[{\"first_index\":1}]}";
+
   private static final String EVENT =
       "id: 7\ndata: {\"index\":7,\"time\":\"2026-01-31T12:00:00Z\",\"data\":\"paid\"}\n\n";
   private static final String PASSWORD = "password";
@@ -113,7 +116,9 @@ class VolumeTest {
     server.createContext(
         "/",
         exchange -> {
-          tokens.addAll(exchange.getRequestHeaders().getOrDefault("authorization", List.of()));
+          if (!exchange.getRequestURI().getPath().equals("/v1/sessions")) {
+            tokens.addAll(exchange.getRequestHeaders().getOrDefault("authorization", List.of()));
+          }
           exchange.getRequestBody().readAllBytes();
           byte[] body =
               (exchange.getRequestMethod().equals("GET") ? EVENT : APPENDED).getBytes(UTF_8);
