@@ -187,6 +187,20 @@ async fn commands_are_measured_with_each_client() {
 }
 
 #[test_support::test]
+async fn commands_run_from_java() {
+    for program in ["go", "javac", "mvn"] {
+        requirements::binary(program);
+    }
+    let rows = [
+        "raftlog, 100 subjects | loads/s from Java",
+        "raftlog, 100 subjects | commands/s from Java",
+    ];
+    let command =
+        format!("commands --systems raftlog --rows java-loads,java-commands --subjects 100 {SHORT}");
+    expect_rows(&command, &rows).await;
+}
+
+#[test_support::test]
 async fn consumers_compare_with_their_baselines() {
     requirements::binary("go");
     let rows = [

@@ -18,6 +18,7 @@ pub(super) enum GeneratorClient {
     Go(&'static str),
     Python,
     Typescript,
+    Java,
 }
 
 pub(super) struct SdkGenerators {
@@ -49,6 +50,12 @@ impl SdkGenerators {
                 "cannot compile the TypeScript SDK; run npm ci in sdk/typescript, or choose other --rows",
             )?;
         }
+        if clients.contains(&GeneratorClient::Java) {
+            generators
+                .compile_java()
+                .await
+                .context("cannot compile the Java SDK; install a JDK and Maven, or choose other --rows")?;
+        }
         Ok(generators)
     }
 
@@ -73,11 +80,45 @@ impl SdkGenerators {
                 command.arg(flag("sdk", self.built.path().join("index.js").display()));
                 command
             }
+            GeneratorClient::Java => {
+                let mut command = Command::new("java");
+                command.arg("-classpath").arg(self.java_class_path());
+                command.arg("Commands");
+                command
+            }
         }
     }
 
     fn go_binary(&self) -> PathBuf {
         self.built.path().join("go-load")
+    }
+
+    fn java_class_path(&self) -> String {
+        format!("{0}/classes:{0}/libraries/*", self.built.path().display())
+    }
+
+    /// Writes nothing into the sources, which may be those of the baseline.
+    async fn compile_java(&self) -> Result<()> {
+        let sdk = self.sources.join("java");
+        let mut libraries = Command::new("mvn");
+        libraries.args(["--batch-mode", "--quiet", "--file"]).arg(&sdk);
+        libraries.args(["dependency:copy-dependencies", "-DincludeScope=compile"]);
+        libraries.arg(format!(
+            "-DoutputDirectory={}/libraries",
+            self.built.path().display()
+        ));
+        libraries.arg(format!(
+            "-DmarkersDirectory={}/markers",
+            self.built.path().display()
+        ));
+        tool::run(libraries).await?;
+        let mut command = Command::new("javac");
+        command.arg("-classpath").arg(self.java_class_path());
+        command.arg("-sourcepath").arg(sdk.join("src/main/java"));
+        command.arg("-d").arg(self.built.path().join("classes"));
+        command.arg(workspace().join("tests/benchmark/java/Commands.java"));
+        tool::run(command).await?;
+        Ok(())
     }
 
     /// Uses the tools of this checkout, so that the baseline needs none.

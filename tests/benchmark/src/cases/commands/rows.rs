@@ -21,10 +21,14 @@ pub(super) enum CommandBenchRow {
     PythonLoads,
     /// Loads with the TypeScript SDK; needs npm ci in sdk/typescript
     TypescriptLoads,
+    /// Loads with the Java SDK; needs a JDK and Maven
+    JavaLoads,
     /// The time of a command, with a single caller
     OneCommand,
     /// Commands with the TypeScript SDK
     TypescriptCommands,
+    /// Commands with the Java SDK
+    JavaCommands,
     /// Commands with the Python SDK
     PythonCommands,
     /// Commands on random subjects: a load, and an append on the condition that the subject is unchanged
@@ -65,8 +69,10 @@ impl CommandBenchRow {
             Self::HttpLoads => "loads/s over HTTP",
             Self::PythonLoads => "loads/s from Python",
             Self::TypescriptLoads => "loads/s from TypeScript",
+            Self::JavaLoads => "loads/s from Java",
             Self::OneCommand => "µs for one command",
             Self::TypescriptCommands => "commands/s from TypeScript",
+            Self::JavaCommands => "commands/s from Java",
             Self::PythonCommands => "commands/s from Python",
             Self::Commands | Self::ManyCommands => "commands/s",
             Self::NewSubjects => "new subjects/s",
@@ -84,9 +90,11 @@ impl CommandBenchRow {
             | Self::HttpLoads
             | Self::PythonLoads
             | Self::TypescriptLoads
+            | Self::JavaLoads
             | Self::ManyLoads => "loads",
             Self::OneCommand
             | Self::TypescriptCommands
+            | Self::JavaCommands
             | Self::PythonCommands
             | Self::Commands
             | Self::ManyCommands => "commands",
@@ -102,6 +110,7 @@ impl CommandBenchRow {
             Self::HttpLoads => Some(GeneratorClient::Go("raftlog-http")),
             Self::PythonLoads | Self::PythonCommands => Some(GeneratorClient::Python),
             Self::TypescriptLoads | Self::TypescriptCommands => Some(GeneratorClient::Typescript),
+            Self::JavaLoads | Self::JavaCommands => Some(GeneratorClient::Java),
             _ => None,
         }
     }
