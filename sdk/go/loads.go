@@ -25,9 +25,8 @@ const (
 	// A batch is full with this many loads or bytes.
 	batchLoadsMax = 256
 	batchBytesMax = 32 << 10
-	// A batch waits while this many calls are in progress, because few large calls cost less than many small ones. With two, the
-	// servers work on one while the client handles the other.
-	loadCallsMax = 2
+	// A batch waits while this many calls are in progress, because few large calls cost less than many small ones.
+	loadCallsMax = 1
 	// A batch waits at most this long, so that a slow call or a long round trip delays it only a little.
 	batchWaitMax = 10 * time.Millisecond
 	// An error without a reason that comes sooner may be from a proxy that has no route for ReadMany.

@@ -27,9 +27,8 @@ const BATCH_LOADS_MAX: usize = 256;
 const BATCH_SUBJECT_BYTES_MAX: usize = 32 << 10;
 /// The size of the tag and the length of an encoded subject.
 const SUBJECT_OVERHEAD_BYTES: usize = 3;
-/// A batch waits while this many calls are in progress, because few large calls cost less than many small ones. With two, the
-/// servers work on one while the client handles the other.
-const CALLS_MAX: usize = 2;
+/// A batch waits while this many calls are in progress, because few large calls cost less than many small ones.
+const CALLS_MAX: usize = 1;
 /// A batch waits at most this long, so that a slow call or a long round trip delays it only a little.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(10);
 /// An error without a reason that comes sooner may be from a proxy that has no route for the call.
