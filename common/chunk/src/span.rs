@@ -20,7 +20,7 @@ const DICTIONARY_DIVISOR: usize = 16;
 /// A reader fetches the whole dictionary from memory for each block. So one of this length is tried first.
 const SMALL_DICTIONARY_BYTES: usize = 2 << 10;
 /// A longer dictionary has little to gain if blocks are this short.
-const SHORT_ENOUGH_BYTES: usize = 3 << 10;
+const SHORT_ENOUGH_BYTES: usize = 5 << 10;
 /// Every so many blocks, one is a sample for the dictionary. The time for training grows with their number.
 const BLOCKS_PER_SAMPLE: usize = 16;
 

@@ -87,6 +87,8 @@ pub struct ChunkHeader {
     pub dictionary: ChunkDictionary,
     format: ChunkFormat,
     pages: Vec<ChunkBlockIndexPage>,
+    /// The first index of each page. A search among them touches far less memory.
+    page_starts: Vec<OperationIndex>,
 }
 
 /// A page of the table, as the header describes it.
@@ -118,6 +120,7 @@ impl ChunkHeader {
             dictionary: ChunkDictionary::default(),
             format,
             pages: Vec::new(),
+            page_starts: Vec::new(),
         };
         let (blocks, blocks_max, dictionary_bytes) = match table {
             TableFormat::Fixed => (usize::from(from.try_get_u16_le()?), BLOCKS_MAX, 0),
@@ -148,6 +151,7 @@ impl ChunkHeader {
             offset = page.extent().end;
             head.pages.push(page);
         }
+        head.page_starts = head.pages.iter().map(|page| page.first).collect();
         let dictionary = from
             .split_off(..dictionary_bytes)
             .ok_or(ChunkCorruption::Truncated)?;
@@ -167,7 +171,7 @@ impl ChunkHeader {
 
     /// The page with the block of an operation of this chunk.
     pub fn page_of(&self, index: OperationIndex) -> Result<ChunkBlockIndexPage, ChunkCorruption> {
-        let begun = self.pages.partition_point(|page| page.first <= index);
+        let begun = self.page_starts.partition_point(|first| *first <= index);
         self.pages[..begun].last().copied().ok_or(ChunkCorruption::Table)
     }
 }

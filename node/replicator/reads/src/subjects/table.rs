@@ -107,7 +107,9 @@ impl SubjectMemtable {
         let Some(attributes) = operation.attributes.as_ref().filter(|_| !subject.is_empty()) else {
             return;
         };
-        if let Some(operations) = self.subjects.get_mut(subject) {
+        if self.may_have(subject)
+            && let Some(operations) = self.subjects.get_mut(subject)
+        {
             operations.indexes.push(operation.index);
             operations.last_time = attributes.time;
             self.bytes += INDEX_BYTES;
@@ -125,6 +127,12 @@ impl SubjectMemtable {
         if subject.starts_with(b"$") {
             self.add_second_key(operation, subject);
         }
+    }
+
+    fn may_have(&self, subject: &[u8]) -> bool {
+        self.filter
+            .as_ref()
+            .is_some_and(|filter| filter.may_have(subject))
     }
 
     fn add_second_key(&mut self, operation: &LogOperation, subject: &[u8]) {
@@ -217,7 +225,7 @@ impl SubjectMemtable {
     }
 
     pub(super) fn search(&self, pattern: &SubjectPattern, visitor: &mut impl SubjectMatchVisitor) {
-        if !pattern.is_prefix && !self.filter.as_ref().is_some_and(|it| it.may_have(&pattern.text)) {
+        if !pattern.is_prefix && !self.may_have(&pattern.text) {
             return;
         }
         let from = (Bound::Included(&*pattern.text), Bound::Unbounded);
