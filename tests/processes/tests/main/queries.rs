@@ -1,13 +1,14 @@
-//! Queries of executors through nodes, while leaders and replicators fail.
+//! Queries of executors and loads through nodes, while leaders and replicators fail.
 
-use processes::api;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::linearizability::LinearizabilityHistory;
 use processes::readers::ReadWorkload;
 use processes::seed;
 use processes::wait::eventually;
+use processes::{api, events};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
+use raftlog_proto::v1::ReadRequest;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use tonic::Code;
@@ -87,6 +88,30 @@ async fn a_query_sees_the_operation_that_was_acknowledged_before_it() {
         }
         cluster.check_history(&[]).await;
     }
+}
+
+/// The leader's replicator has the result at once. But the leader cannot know whether it was paused, and has a successor.
+#[test_support::test]
+async fn a_leader_that_no_majority_confirms_returns_no_load() {
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
+    let leader = cluster.leader().await;
+    let request = events::request([events::submission(&[("orders/1", "placed")], &[])]);
+    events::append(cluster.address(leader), request).await.unwrap();
+    let load = ReadRequest {
+        subjects: vec!["orders/1".to_owned()],
+        ..ReadRequest::default()
+    };
+    let mut log = api::operation_log(cluster.address(leader));
+    assert_eq!(events::read(&mut log, load.clone()).await.unwrap().0.len(), 1);
+    for node in cluster.others(&[leader]) {
+        cluster.node(node).process().signal(Signal::STOP);
+    }
+    let rejected = events::read(&mut log, load).await.unwrap_err();
+    assert_eq!(
+        reason_of(&rejected).as_deref(),
+        Some(reason::NO_LEADER),
+        "{rejected}"
+    );
 }
 
 #[test_support::test]

@@ -6,7 +6,8 @@ use super::*;
 /// sessions of later terms have expired, and their clients would otherwise retry for ever.
 #[test]
 fn t6_3_session_of_a_later_term_has_expired_once_a_quorum_confirms_the_leader() {
-    let (mut cluster, leader) = RaftTestCluster::with_leader(|config| config.lease_reads = false);
+    let mut cluster = RaftTestCluster::with(3, |config| config.lease_reads = false);
+    let leader = cluster.elect();
     let term = cluster.members[&leader].term();
     cluster.isolated.insert(leader);
     for (request, opened) in [(1, term), (2, term + 1)] {
