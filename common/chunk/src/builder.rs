@@ -39,6 +39,8 @@ pub struct ChunkBuilder {
     span: Option<OperationSpan>,
     /// The first span chooses it.
     compressor: BlockCompressor,
+    /// The length of blocks that the last span has chosen.
+    block_bytes: usize,
     /// The complete blocks, with their offsets in `stored`.
     blocks: Vec<ChunkBlock>,
     stored: Vec<u8>,
@@ -61,6 +63,7 @@ impl ChunkBuilder {
             before,
             span: (layout == ChunkLayout::ShortBlocks).then(OperationSpan::default),
             compressor: BlockCompressor::default(),
+            block_bytes: BLOCK_BYTES,
             blocks: Vec::new(),
             stored: Vec::new(),
             uncompressed_bytes: 0,
@@ -128,7 +131,7 @@ impl ChunkBuilder {
         assert!(!self.is_full(), "a full chunk takes no operation");
         match self.span {
             Some(_) => self.add_to_span(operation),
-            None => self.add_to_block(operation, BLOCK_BYTES),
+            None => self.add_to_block(operation),
         }
     }
 
@@ -156,18 +159,18 @@ impl ChunkBuilder {
         if self.previous.position == self.before {
             self.compressor = span.compressor();
         }
-        let block_bytes = span.block_bytes(&mut self.compressor);
+        self.block_bytes = span.block_bytes(self.block_bytes, &mut self.compressor);
         let mut operations = span.operations.into_iter();
-        operations.try_for_each(|operation| self.add_to_block(operation, block_bytes))
+        operations.try_for_each(|operation| self.add_to_block(operation))
     }
 
-    fn add_to_block(&mut self, operation: LogOperation, block_bytes: usize) -> Result<(), ChunkCorruption> {
+    fn add_to_block(&mut self, operation: LogOperation) -> Result<(), ChunkCorruption> {
         self.add(operation);
         let repeated = self
             .originals
             .first()
             .map_or(0, |first| submitter_of(first).len());
-        if self.records.len() >= block_bytes.max(BLOCK_BYTES_PER_SUBMITTER_BYTE * repeated)
+        if self.records.len() >= self.block_bytes.max(BLOCK_BYTES_PER_SUBMITTER_BYTE * repeated)
             || self.originals.len() == BLOCK_OPERATIONS_MAX
         {
             self.close_block()?;

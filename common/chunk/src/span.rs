@@ -1,7 +1,7 @@
 //! Chooses the dictionary and the length of blocks for [`ChunkLayout::ShortBlocks`](crate::ChunkLayout::ShortBlocks).
 //!
 //! A load decompresses a block for each event, so blocks should be short. But a short block lacks the context that makes a long one
-//! compress well, and a dictionary replaces that only for some data. So a builder collects a *span* of operations, and tries on its end
+//! compress well, and a dictionary replaces that only for some data. So a builder collects a *span* of operations, and tries on parts of it
 //! how short the blocks can be.
 
 use raftlog_replicate_log::{LogOperation, OperationPosition};
@@ -14,13 +14,15 @@ use crate::table::SHORT_ENTRY_BYTES;
 /// A span is full with records of about this length.
 pub(crate) const SPAN_BYTES: usize = 1 << 20;
 /// Short blocks, with their entries in the table, may be longer than one long block by this share.
-const GROWTH_DIVISOR: usize = 7;
+const GROWTH_DIVISOR: usize = 8;
 /// A dictionary has at most this share of the length of its compressed span, which may be all of its chunk.
 const DICTIONARY_DIVISOR: usize = 16;
 /// A reader fetches the whole dictionary from memory for each block. So one of this length is tried first.
 const SMALL_DICTIONARY_BYTES: usize = 2 << 10;
-/// A longer dictionary has little to gain if blocks are this short.
+/// If blocks are this short, neither a longer dictionary nor another trial has much to gain.
 const SHORT_ENOUGH_BYTES: usize = 5 << 10;
+/// A span is tried at this many places, each as long as a long block.
+const TRIALS: usize = 2;
 /// Every so many blocks, one is a sample for the dictionary. The time for training grows with their number.
 const BLOCKS_PER_SAMPLE: usize = 16;
 
@@ -53,47 +55,82 @@ impl OperationSpan {
     }
 
     fn train(&self) -> Option<BlockCompressor> {
-        let is_loadable = |it: &LogOperation| !it.subject().is_empty() && record_bytes(it) < BLOCK_BYTES / 2;
-        if !self.operations.iter().any(is_loadable) {
+        let small = self.small_operations();
+        if small.iter().all(|operation| operation.subject().is_empty()) {
             return None;
         }
         // The trial would favour a dictionary that has seen its operations.
-        let (earlier, trial) = self.split();
-        let blocks = blocks_of(earlier, SHORT_BLOCK_BYTES_MIN).step_by(BLOCKS_PER_SAMPLE);
-        let samples: Vec<_> = blocks.map(encode).collect();
-        let plain = encode(trial);
-        let compressed_bytes =
-            BlockCompressor::default().compress(&plain).len() * (SPAN_BYTES / plain.len().max(1));
-        let bytes_max = compressed_bytes / DICTIONARY_DIVISOR;
-        let mut small = BlockCompressor::trained(&samples, bytes_max.min(SMALL_DICTIONARY_BYTES))?;
-        if bytes_max <= SMALL_DICTIONARY_BYTES || self.block_bytes(&mut small) <= SHORT_ENOUGH_BYTES {
-            return Some(small);
+        let blocks = parts(&small).flat_map(|(others, _)| blocks_of(others, SHORT_BLOCK_BYTES_MIN));
+        let samples: Vec<_> = blocks.step_by(BLOCKS_PER_SAMPLE).map(encode).collect();
+        let trial = BlockLengthTrial::of(&small);
+        let bytes_max = trial.long_bytes * (SPAN_BYTES / (TRIALS * BLOCK_BYTES)) / DICTIONARY_DIVISOR;
+        let mut first = BlockCompressor::trained(&samples, bytes_max.min(SMALL_DICTIONARY_BYTES))?;
+        if bytes_max <= SMALL_DICTIONARY_BYTES || trial.allows(SHORT_ENOUGH_BYTES, &mut first) {
+            return Some(first);
         }
         BlockCompressor::trained(&samples, bytes_max)
     }
 
-    /// The shortest length of blocks that makes these operations take little more space than long blocks would.
-    pub(crate) fn block_bytes(&self, compressor: &mut BlockCompressor) -> usize {
+    /// A length of blocks that makes these operations take little more space than long blocks would. It is that of the previous span if
+    /// that is short enough, and otherwise the shortest.
+    pub(crate) fn block_bytes(&self, previous: usize, compressor: &mut BlockCompressor) -> usize {
         if !compressor.dictionary.exists() {
             return BLOCK_BYTES;
         }
-        let (_, trial) = self.split();
-        let as_long_block = BlockCompressor::default().compress(&encode(trial)).len();
-        let allowed = as_long_block + as_long_block / GROWTH_DIVISOR;
+        let small = self.small_operations();
+        let trial = BlockLengthTrial::of(&small);
+        if previous <= SHORT_ENOUGH_BYTES && trial.allows(previous, compressor) {
+            return previous;
+        }
         let lengths = std::iter::successors(Some(SHORT_BLOCK_BYTES_MIN), |bytes| Some(bytes + bytes / 4));
         let lengths: Vec<_> = lengths.take_while(|bytes| *bytes < BLOCK_BYTES).collect();
-        let too_short = lengths.partition_point(|bytes| {
-            let stored = blocks_of(trial, *bytes).map(|block| compressor.compress(&encode(block)).len());
-            stored.map(|length| length + SHORT_ENTRY_BYTES).sum::<usize>() > allowed
-        });
+        let too_short = lengths.partition_point(|bytes| !trial.allows(*bytes, compressor));
         lengths.get(too_short).copied().unwrap_or(BLOCK_BYTES)
     }
 
-    /// The earlier operations, and the last ones that make one long block.
-    fn split(&self) -> (&[LogOperation], &[LogOperation]) {
-        let trial = count_for_block(self.operations.iter().rev(), BLOCK_BYTES);
-        self.operations.split_at(self.operations.len() - trial)
+    /// The operations that the length of blocks concerns. A larger one would fill a trial, which every length would then pass.
+    fn small_operations(&self) -> Vec<&LogOperation> {
+        let operations = self.operations.iter();
+        operations
+            .filter(|it| record_bytes(it) < BLOCK_BYTES / 2)
+            .collect()
     }
+}
+
+type Operations<'a> = &'a [&'a LogOperation];
+
+/// Compares short blocks with long ones, for some operations of a span.
+struct BlockLengthTrial<'a> {
+    long_blocks: Vec<Operations<'a>>,
+    /// Their compressed length.
+    long_bytes: usize,
+}
+
+impl<'a> BlockLengthTrial<'a> {
+    fn of(operations: Operations<'a>) -> Self {
+        let long_blocks: Vec<_> = parts(operations).map(|(_, block)| block).collect();
+        let compressed = |block: &Operations<'_>| BlockCompressor::default().compress(&encode(block)).len();
+        Self {
+            long_bytes: long_blocks.iter().map(compressed).sum(),
+            long_blocks,
+        }
+    }
+
+    /// Without operations, it allows no length.
+    fn allows(&self, block_bytes: usize, compressor: &mut BlockCompressor) -> bool {
+        let blocks = self
+            .long_blocks
+            .iter()
+            .flat_map(|long| blocks_of(long, block_bytes));
+        let stored = blocks.map(|block| compressor.compress(&encode(block)).len() + SHORT_ENTRY_BYTES);
+        stored.sum::<usize>() < self.long_bytes + self.long_bytes / GROWTH_DIVISOR
+    }
+}
+
+/// Divides operations into a part for each trial: the others, and the last ones, which make one long block.
+fn parts(operations: Operations<'_>) -> impl Iterator<Item = (Operations<'_>, Operations<'_>)> {
+    let parts = operations.chunks(operations.len().div_ceil(TRIALS).max(1));
+    parts.map(|part| part.split_at(part.len() - count_for_block(part.iter().rev().copied(), BLOCK_BYTES)))
 }
 
 pub(crate) fn submitter_of(operation: &LogOperation) -> &[u8] {
@@ -114,18 +151,18 @@ fn count_for_block<'a>(operations: impl Iterator<Item = &'a LogOperation>, block
     fitting.count()
 }
 
-fn blocks_of(mut operations: &[LogOperation], block_bytes: usize) -> impl Iterator<Item = &[LogOperation]> {
+fn blocks_of(mut operations: Operations<'_>, block_bytes: usize) -> impl Iterator<Item = Operations<'_>> {
     std::iter::from_fn(move || {
-        let count = count_for_block(operations.iter(), block_bytes);
+        let count = count_for_block(operations.iter().copied(), block_bytes);
         operations.split_off(..count).filter(|block| !block.is_empty())
     })
 }
 
 /// The records of a block with these operations.
-fn encode(operations: &[LogOperation]) -> Vec<u8> {
+fn encode(operations: Operations<'_>) -> Vec<u8> {
     let before = operations
         .first()
-        .map_or_else(OperationPosition::default, LogOperation::position);
+        .map_or_else(OperationPosition::default, |first| first.position());
     let mut previous = ChunkDeltaEncodingBase::before_block(before);
     let mut records = Vec::new();
     for operation in operations {

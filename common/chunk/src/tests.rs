@@ -101,7 +101,7 @@ fn head_page_and_block_lead_to_an_operation() {
                 blocks.operations(bytes.slice(blocks.extent())),
                 Ok(vec![wanted.clone()])
             );
-            assert!(!head.has_short_blocks() || blocks.uncompressed_bytes() < 5 << 10);
+            assert!(!head.has_short_blocks() || blocks.uncompressed_bytes() < 8 << 10);
         }
     }
 }
@@ -119,7 +119,13 @@ fn short_blocks_take_little_more_space_for_any_data() {
         .into_iter()
         .map(|it| it.data.to_vec())
         .chain(bursts.clone());
+    let large = [vec![7; 600 << 10]];
+    let with_large = bursts
+        .chunks(1_500)
+        .flat_map(|small| [small, &large].concat())
+        .collect::<Vec<_>>();
     for (name, written) in [
+        ("spans that end with a large event", log(with_large)),
         ("events", events(9_000, 4)),
         ("equal events", orders(6_000)),
         ("bursts", log(bursts)),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
+use raftlog_chunk::{ChunkBuilder, ChunkCorruption, ChunkHeader};
 use raftlog_model::ids::MemberId;
 use raftlog_replicate_log::erasure::ErasureMask;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
@@ -145,6 +145,10 @@ impl UnwrittenChunk {
             head: self.bytes.clone(),
             length: self.bytes.len() as u64,
         }
+    }
+
+    pub(super) fn has_short_blocks(&self) -> bool {
+        ChunkHeader::decode(&self.bytes).is_ok_and(|head| head.has_short_blocks())
     }
 
     pub(super) fn stored(&self) -> StoredChunk {

@@ -52,6 +52,8 @@ pub struct SealedHistoryState {
     pub last: OperationPosition,
     /// The node relies on this replicator to keep all operations.
     pub is_promised: bool,
+    /// A chunk has had short blocks, which no version without their feature level reads.
+    pub has_short_blocks: bool,
     /// The verification of a long history has yet to check the chunks up to here. With index 0, the next start checks all chunks.
     pub unverified: OperationPosition,
     /// An operation of the newest chunk that is known to be damaged, or 0. Without it, a restart would make the history look whole.
@@ -68,6 +70,7 @@ impl SealedHistoryState {
         Self {
             last,
             is_promised: false,
+            has_short_blocks: false,
             unverified: OperationPosition::default(),
             damaged: OperationIndex(0),
             last_erasure: OperationIndex(0),
@@ -80,8 +83,9 @@ impl SealedHistoryState {
 const VERSION_WITH_EXPIRY: u8 = 7;
 /// With chunks.
 const VERSION: u8 = 6;
-/// A flag of [`VERSION`].
+/// Flags of [`VERSION`].
 const IS_PROMISED: u8 = 4;
+const HAS_SHORT_BLOCKS: u8 = 8;
 
 /// With the attributes of feature level 3. Earlier versions are only read.
 const VERSION_WITHOUT_CHUNKS: u8 = 5;
@@ -118,7 +122,9 @@ impl ReplicatorDurableState {
 
     /// The feature level that a version has to support to read a directory with this state.
     pub fn feature_level(&self) -> FeatureLevel {
-        if !self.expiry.cutoffs().is_empty() {
+        if self.has_short_blocks() {
+            FeatureLevel::SHORT_BLOCKS
+        } else if !self.expiry.cutoffs().is_empty() {
             FeatureLevel::EXPIRY
         } else if self.sealed.is_some() {
             FeatureLevel::CHUNKS
@@ -130,6 +136,11 @@ impl ReplicatorDurableState {
     /// See [`SealedHistoryState::is_promised`].
     pub fn is_promised(&self) -> bool {
         self.sealed.is_some_and(|sealed| sealed.is_promised)
+    }
+
+    /// See [`SealedHistoryState::has_short_blocks`].
+    pub(crate) fn has_short_blocks(&self) -> bool {
+        self.sealed.is_some_and(|sealed| sealed.has_short_blocks)
     }
 
     /// `version u8, flags u8, attributes_from u64, commit_time u64, cluster u64 (0: none), member u64 (0: none)`, then commit, executed,
@@ -146,7 +157,12 @@ impl ReplicatorDurableState {
         out.put_u8(self.sealed.map_or(VERSION_WITHOUT_CHUNKS, |_| VERSION));
         let continues = if self.base_continues { BASE_CONTINUES } else { 0 };
         let promised = if self.is_promised() { IS_PROMISED } else { 0 };
-        out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues | promised);
+        let short_blocks = if self.has_short_blocks() {
+            HAS_SHORT_BLOCKS
+        } else {
+            0
+        };
+        out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues | promised | short_blocks);
         out.put_u64_le(self.attributes_from.0);
         out.put_u64_le(self.commit_time.0);
         out.put_u64_le(self.cluster.map_or(0, ClusterId::get));
@@ -192,7 +208,11 @@ impl ReplicatorDurableState {
             VERSION_WITHOUT_ATTRIBUTES => HAS_MARK,
             _ => 0,
         };
-        let later_flags = if version == VERSION { IS_PROMISED } else { 0 };
+        let later_flags = if version == VERSION {
+            IS_PROMISED | HAS_SHORT_BLOCKS
+        } else {
+            0
+        };
         if flags & !(HAS_MARK | BASE_CONTINUES | later_flags) != 0 {
             bail!("the replicator's state has the unknown flags {flags:#x}");
         }
@@ -228,6 +248,7 @@ impl ReplicatorDurableState {
             VERSION => Some(SealedHistoryState {
                 last: position()?,
                 is_promised: flags & IS_PROMISED != 0,
+                has_short_blocks: flags & HAS_SHORT_BLOCKS != 0,
                 unverified: position()?,
                 damaged: OperationIndex(next()?),
                 last_erasure: OperationIndex(next()?),

@@ -125,9 +125,11 @@ impl ReplicatorLog {
         let has_long_chunks = sealed_segment_bytes(self.compaction.volume_bytes)
             .min(self.wal.segment_bytes())
             >= SHORT_BLOCKS_SEGMENT_BYTES_MIN;
-        if level >= FeatureLevel::SHORT_BLOCKS && has_long_chunks {
-            self.layout = ChunkLayout::ShortBlocks;
-        }
+        self.layout = if level >= FeatureLevel::SHORT_BLOCKS && has_long_chunks {
+            ChunkLayout::ShortBlocks
+        } else {
+            ChunkLayout::LongBlocks
+        };
     }
 
     /// Whether the node relies on this log to keep all operations.
@@ -352,7 +354,9 @@ impl ReplicatorLog {
         match result {
             Ok(_) => {
                 self.chunks.push(chunk.stored(), chunk.last);
-                self.sealed.as_mut().expect("sealing is permitted").last = chunk.last;
+                let sealed = self.sealed.as_mut().expect("sealing is permitted");
+                sealed.last = chunk.last;
+                sealed.has_short_blocks |= chunk.has_short_blocks();
             }
             Err(error) if error.kind == DiskErrorKind::Full => {
                 self.sealing = ChunkSealingState::LacksSpace(chunk);

@@ -35,7 +35,7 @@ const UNYIELDING_BYTES_MAX: usize = 16 << 10;
 
 raftlog_metrics::declare! {
     struct ChunkReaderMetrics {
-        /// Chunks that are open for reads, of at most one for each 112 KiB of `--read-cache-bytes`
+        /// Chunks that are open for reads, of at most 16 or one for each 112 KiB of `--read-cache-bytes`
         open: Gauge = "raftlog_replicator_open_chunks",
         /// Reads of chunks by watches, reads and consumers
         reads: Counter = "raftlog_replicator_chunk_reads",

@@ -26,6 +26,8 @@ const READ_CACHE_BYTES: u64 = 64 << 20;
 const READ_CACHE_PARTS: u64 = 16;
 /// Open chunks take at most one of this many file descriptors, which is a quarter of those that the ports leave.
 const DESCRIPTORS_PER_OPEN_CHUNK: u64 = 16;
+/// Even without a cache, so many readers of different chunks do not displace each other.
+const OPEN_CHUNKS_MIN: usize = 16;
 
 /// The settings of this replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,7 +123,7 @@ impl ReplicatorConfig {
         ReadCacheSizes {
             operation_bytes: bytes,
             index_bytes: bytes / 4,
-            open_chunks: NonZeroUsize::new(files.min(bytes / 2 / OPEN_CHUNK_BYTES))
+            open_chunks: NonZeroUsize::new(files.min((bytes / 2 / OPEN_CHUNK_BYTES).max(OPEN_CHUNKS_MIN)))
                 .unwrap_or(NonZeroUsize::MIN),
         }
     }

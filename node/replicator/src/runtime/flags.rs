@@ -89,8 +89,8 @@ pub(super) struct ReplicatorFlags {
     #[arg(long, env = "REPLICATOR_RETAIN_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
     pub(super) retain_bytes: Option<u64>,
 
-    /// Memory for the operations that reads of subjects have returned recently; 0: no cache [default: 64 MiB, but at most a 16th of the
-    /// container's memory limit]
+    /// Memory for the operations that reads of subjects have returned recently; 0: no cache. Open chunks may take half as much again,
+    /// and the index of subjects a quarter [default: 64 MiB, but at most a 16th of the container's memory limit]
     #[arg(long, env = "REPLICATOR_READ_CACHE_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
     pub(super) read_cache_bytes: Option<u64>,
 

@@ -225,6 +225,7 @@ fn continued(
     new.base_continues = old.base_continues;
     new.sealed = new.sealed.map(|sealed| SealedHistoryState {
         is_promised: old.is_promised(),
+        has_short_blocks: old.has_short_blocks(),
         ..sealed
     });
     if last.attributes_hash != 0 {

@@ -126,7 +126,10 @@ fn t6_4_1_without_leases_each_read_takes_a_round() {
 
 #[test]
 fn reads_leave_a_follower_outside_the_quorum_alone_until_they_need_it() {
-    let mut cluster = RaftTestCluster::with(3, |config| config.lease_reads = false);
+    let mut cluster = RaftTestCluster::with(3, |config| {
+        config.lease_reads = false;
+        config.commit_notice_interval = Duration::from_millis(5);
+    });
     let leader = cluster.elect();
     let [inside, outside] = [leader % 3 + 1, (leader + 1) % 3 + 1];
     cluster.stalled.insert(outside, Vec::new());

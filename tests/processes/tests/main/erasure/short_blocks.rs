@@ -4,6 +4,7 @@ use std::fs;
 
 use processes::cluster::TestCluster;
 use processes::secrets::files_with;
+use processes::wait::eventually;
 use processes::{api, events};
 use raftlog_proto::v1::ReadRequest;
 
@@ -79,5 +80,18 @@ async fn neither_a_dictionary_nor_an_open_file_keeps_erased_data() {
     assert_no_secret(&directory);
     assert!(fs::read(&first).unwrap().starts_with(b"rlchunk3"));
     assert_eq!(load(&cluster, "customers/8").await, ["erased"; 200]);
+    assert_eq!(load(&cluster, "orders/996").await, [order(996, "kept")]);
+
+    // A restore may lower the level of the cluster, and `raftctl health` then needs that of the directory.
+    cluster.replicator(1).kill().await;
+    cluster.replicator(1).start();
+    eventually("the level of the directory", async || {
+        let status = cluster.leader_among(&[1]).await.replicator.unwrap_or_default();
+        (status.directory_feature_level == 7)
+            .then_some(())
+            .ok_or(format!("{status:?}"))
+    })
+    .await;
+    cluster.wait_until_ready().await;
     assert_eq!(load(&cluster, "orders/996").await, [order(996, "kept")]);
 }
