@@ -24,6 +24,7 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{ChunkRange, LogOperation};
 use tokio::sync::Semaphore;
 
+use crate::committed::ImmediateFetch;
 use crate::disk_wait::DiskWait;
 
 /// About the memory for an open chunk: its dictionary, as zstd has prepared it, and its head.
@@ -167,6 +168,40 @@ impl ChunkReader {
         };
         self.metrics.reads.inc();
         Some(operations)
+    }
+
+    /// See [`CommittedLog::fetch_at_once`](crate::committed::CommittedLog::fetch_at_once).
+    pub fn fetch_at_once(
+        &self,
+        first: OperationIndex,
+        last: OperationIndex,
+        bytes_max: usize,
+    ) -> ImmediateFetch {
+        if !self.has_short_blocks(first) {
+            return ImmediateFetch::InLongBlock;
+        }
+        match self.read(
+            ChunkSelection {
+                first,
+                last,
+                bytes_max,
+            },
+            DiskWait::Forbidden,
+        ) {
+            Ok((operations, _)) => {
+                self.metrics.reads.inc();
+                ImmediateFetch::Fetched(operations)
+            }
+            Err(_) => ImmediateFetch::WouldBlock,
+        }
+    }
+
+    /// Whether this operation is in a chunk that is open and has a dictionary.
+    fn has_short_blocks(&self, index: OperationIndex) -> bool {
+        let state = self.state();
+        let range = state.readable.as_ref().and_then(|it| it.find(index));
+        let open = range.and_then(|range| state.open.peek(&range));
+        open.is_some_and(|chunk| chunk.head.has_short_blocks())
     }
 
     async fn read_on_thread(self: &Arc<Self>, selection: ChunkSelection) -> Option<Vec<LogOperation>> {

@@ -15,7 +15,7 @@ use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_model::submission::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionContentHash};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_reads::chunks::ChunkReader;
-use raftlog_reads::committed::{CommittedLog, LogClusterLineage, LogReadError};
+use raftlog_reads::committed::{CommittedLog, ImmediateFetch, LogClusterLineage, LogReadError};
 use raftlog_reads::reader::mask_expired;
 use raftlog_reads::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
@@ -453,6 +453,10 @@ impl CommittedLog for ReplicatorCoreHandle {
             first,
             ReplicatorCoreHandle::fetch(self, first, last, bytes_max).await,
         )
+    }
+
+    fn fetch_at_once(&self, first: OperationIndex, last: OperationIndex, bytes_max: usize) -> ImmediateFetch {
+        self.chunks.fetch_at_once(first, last, bytes_max)
     }
 
     async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError> {

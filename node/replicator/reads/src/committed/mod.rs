@@ -27,6 +27,9 @@ pub trait CommittedLog: Debug + Send + Sync {
         bytes_max: usize,
     ) -> Result<Vec<LogOperation>, LogReadError>;
 
+    /// Like [`CommittedLog::fetch`], if that takes only microseconds: the operation `first` is in a short block, which the page cache has.
+    fn fetch_at_once(&self, first: OperationIndex, last: OperationIndex, bytes_max: usize) -> ImmediateFetch;
+
     /// One operation, or the rest of its hole, if it is committed. Any number of callers may ask at once.
     async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError>;
 
@@ -61,6 +64,17 @@ pub trait CommittedLog: Debug + Send + Sync {
 
     /// Where the log comes from.
     fn origin(&self) -> LogClusterLineage;
+}
+
+/// The result of [`CommittedLog::fetch_at_once`].
+#[derive(Debug)]
+pub enum ImmediateFetch {
+    /// At least one operation.
+    Fetched(Vec<LogOperation>),
+    /// The block is short, but the fetch has to wait.
+    WouldBlock,
+    /// A fetch may read or decompress many other operations too.
+    InLongBlock,
 }
 
 /// The origin of a log.

@@ -1,4 +1,4 @@
-//! The operations that loads have returned recently, by index. Free space is filled with the operations that follow them.
+//! The operations that loads have returned recently, by index. Free space is filled with the operations that follow them in a long block.
 //!
 //! Only erasure and expiry change a committed operation. So all entries belong to one **generation**, which is named by the last erasure and
 //! the cutoffs, and each was fetched after these. A later erasure or cutoff clears the cache, and a load that began before it adds nothing more.
@@ -19,7 +19,7 @@ use super::preencoded::PreencodedOperation;
 
 /// The memory for an entry without the bytes of its operation: a list node, a slot of the hash table, and the allocator's headers.
 const ENTRY_BYTES: usize = 160;
-/// A block of a chunk has about this many events of 300 bytes.
+/// A long block of a chunk has about this many events of 300 bytes.
 const READ_AHEAD_OPERATIONS_MAX: u64 = 96;
 /// The cache counts as full with less free space than this. An eviction leaves less, because no entry is that large.
 const READ_AHEAD_FREE_BYTES_MIN: usize = 512 << 10;

@@ -4,6 +4,8 @@
 //! to wait or to scan: for a long result, a gap in the index, a used-up budget or a fetch that fails or is slow. So no load blocks the
 //! others of its call.
 
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -22,8 +24,9 @@ use super::preencoded::PreencodedOperation;
 use super::search::{BYTES_PER_MATCH, COALESCE_DISTANCE};
 use super::{
     ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadLane, ReportedExpiry,
+    mask_expired,
 };
-use crate::committed::LogReadError;
+use crate::committed::{ImmediateFetch, LogReadError};
 use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSearch};
 
 /// Maximum number of operations in a load. For more, the cost of a stream hardly matters.
@@ -36,6 +39,8 @@ const CALL_BYTES_MAX: usize = 1 << 20;
 pub(super) const FETCHES_MAX: usize = 16;
 /// A single load has at most this many of them, so that short loads do not queue behind all fetches of a longer one.
 const FETCHES_PER_LOAD_MAX: usize = 4;
+/// A call makes at most this many fetches without letting other tasks run, which takes a few milliseconds.
+const IMMEDIATE_FETCHES_MAX: usize = 512;
 /// A load waits this long for its fetches. Unlike a stream, it can neither show its client progress nor let the other loads return.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -102,6 +107,7 @@ struct ReadManyCallContext<'a> {
     lane: ReadLane,
     hashes: LogHashVisibility,
     share: Mutex<MemoryBudgetReservation>,
+    immediate_fetches: AtomicUsize,
 }
 
 /// The operations that a load has so far, in any order. The share of its call covers their `bytes`.
@@ -109,6 +115,22 @@ struct ReadManyCallContext<'a> {
 struct PartialSubjectRead {
     operations: Vec<(OperationIndex, Arc<PreencodedOperation>)>,
     bytes: usize,
+}
+
+/// Matches that one fetch may return, because they are near each other. There is at least one.
+#[derive(Clone, Copy)]
+struct MissingRun<'a> {
+    indexes: &'a [OperationIndex],
+    /// The fetch gets the following operations almost for free.
+    reads_ahead: bool,
+}
+
+fn runs_of(matches: &[OperationIndex]) -> impl Iterator<Item = &[OperationIndex]> {
+    matches.chunk_by(|one, next| next.since(*one) <= COALESCE_DISTANCE)
+}
+
+fn bytes_for(run: &[OperationIndex]) -> usize {
+    BATCH_BYTES.min(run.len() * BYTES_PER_MATCH)
 }
 
 /// A load cannot go on, and becomes [`SubjectReadOutcome::NeedsStream`].
@@ -122,11 +144,32 @@ impl OperationReader {
         hashes: LogHashVisibility,
         lane: ReadLane,
     ) -> ReadManyResults {
+        let last = loads.iter().map(|load| load.to).max();
+        self.index.catch_up(last.unwrap_or_default()).await;
+        // Most calls need no wait from here on. They take turns, and each lets the response to the previous one leave first. Otherwise
+        // concurrent calls would end together, and their client could not handle one response while the next is prepared.
+        let turn = self.load_turns.acquire().await;
+        tokio::task::yield_now().await;
+        let mut serving = pin!(self.serve(loads, hashes, lane));
+        let served = futures::future::poll_immediate(&mut serving).await;
+        drop(turn);
+        match served {
+            Some(results) => results,
+            None => serving.await,
+        }
+    }
+
+    async fn serve(
+        &self,
+        loads: &[SubjectReadRequest],
+        hashes: LogHashVisibility,
+        lane: ReadLane,
+    ) -> ReadManyResults {
         let first_kept = self.log.dropped().borrow().index + 1;
         let floor = first_kept.max(self.log.first_with_attributes());
         let cutoffs = self.cutoffs();
-        let searches = loads.iter().map(|load| load.search_from(floor)).collect();
-        let matches = self.index.search_many(searches).await;
+        let searches: Vec<_> = loads.iter().map(|load| load.search_from(floor)).collect();
+        let matches = self.index.search_many(&searches).await;
 
         let generation = self
             .cache
@@ -139,6 +182,7 @@ impl OperationReader {
             lane,
             hashes,
             share: Mutex::new(self.lanes[lane as usize].share()),
+            immediate_fetches: AtomicUsize::new(0),
         };
         let outcomes = join_all(
             loads
@@ -273,72 +317,106 @@ impl ReadManyCallContext<'_> {
                 None => missing.push(index),
             }
         }
-        if missing.is_empty() {
+        let mut waiting = Vec::new();
+        for run in runs_of(&missing) {
+            let (rest, reads_ahead) = match self.fetch_at_once(run) {
+                ImmediateFetch::Fetched(operations) => {
+                    (self.add_fetched(filter, run, operations, partial)?, false)
+                }
+                ImmediateFetch::WouldBlock => (run, false),
+                ImmediateFetch::InLongBlock => (run, true),
+            };
+            if !rest.is_empty() {
+                waiting.push(MissingRun {
+                    indexes: rest,
+                    reads_ahead,
+                });
+            }
+        }
+        if waiting.is_empty() {
             return Ok(());
         }
-        // Boxed, so that a load from the cache takes little memory.
-        let fetches = Box::pin(timeout(FETCH_TIMEOUT, self.fetch_all(filter, missing, partial)));
+        // Boxed, so that a load that does not wait takes little memory.
+        let fetches = Box::pin(timeout(FETCH_TIMEOUT, self.fetch_all(filter, waiting, partial)));
         fetches.await.unwrap_or(Err(ReadNeedsStreamError))
+    }
+
+    fn fetch_at_once(&self, run: &[OperationIndex]) -> ImmediateFetch {
+        if self.immediate_fetches.fetch_add(run.len(), Ordering::Relaxed) >= IMMEDIATE_FETCHES_MAX {
+            return ImmediateFetch::WouldBlock;
+        }
+        match self
+            .reader
+            .log
+            .fetch_at_once(run[0], run[run.len() - 1], bytes_for(run))
+        {
+            ImmediateFetch::Fetched(operations) => {
+                ImmediateFetch::Fetched(mask_expired(operations, &self.reader.cutoffs()))
+            }
+            other => other,
+        }
     }
 
     async fn fetch_all(
         &self,
         filter: &SubjectFilter,
-        mut missing: Vec<OperationIndex>,
+        mut waiting: Vec<MissingRun<'_>>,
         partial: &mut PartialSubjectRead,
     ) -> Result<(), ReadNeedsStreamError> {
-        while !missing.is_empty() {
-            let runs = missing.chunk_by(|one, next| next.since(*one) <= COALESCE_DISTANCE);
-            let fetches: Vec<_> = runs.map(|run| self.fetch(run)).collect();
+        while !waiting.is_empty() {
+            let fetches: Vec<_> = waiting.drain(..).map(|run| self.fetch(run)).collect();
             let mut fetches = stream::iter(fetches).buffer_unordered(FETCHES_PER_LOAD_MAX);
-            let mut still_missing = Vec::new();
             while let Some(fetched) = fetches.next().await {
-                let (operations, rest) = fetched?;
-                still_missing.extend_from_slice(rest);
-                for operation in operations {
-                    self.add(filter, operation.index, self.cache(operation), partial)?;
-                }
+                let (run, operations) = fetched?;
+                let indexes = self.add_fetched(filter, run.indexes, operations, partial)?;
+                waiting.extend(runs_of(indexes).map(|indexes| MissingRun { indexes, ..run }));
             }
-            drop(fetches);
-            still_missing.sort_unstable();
-            missing = still_missing;
         }
         Ok(())
     }
 
-    /// Fetches at least the first of some operations that are near each other. Also returns those that the fetch has not reached.
+    /// Fetches at least the first operation of a run.
     async fn fetch<'a>(
         &self,
-        run: &'a [OperationIndex],
-    ) -> Result<(Vec<LogOperation>, &'a [OperationIndex]), ReadNeedsStreamError> {
-        let _slot = self
+        run: MissingRun<'a>,
+    ) -> Result<(MissingRun<'a>, Vec<LogOperation>), ReadNeedsStreamError> {
+        let slot = self.reader.load_fetches.acquire().await;
+        let _slot = slot.expect("nothing closes the semaphore");
+        let last = run.indexes[run.indexes.len() - 1];
+        let end = if run.reads_ahead && self.generation.is_some() {
+            self.reader.cache.read_ahead_end(last)
+        } else {
+            last
+        };
+        let fetched = self
             .reader
-            .load_fetches
-            .acquire()
-            .await
-            .expect("nothing closes the semaphore");
-        let bytes_max = BATCH_BYTES.min(run.len() * BYTES_PER_MATCH);
-        let last = run[run.len() - 1];
-        let end = match self.generation {
-            Some(_) => self.reader.cache.read_ahead_end(last),
-            None => last,
-        };
-        let fetched = self.reader.fetch(run[0], end, bytes_max).await;
-        let mut operations = fetched.map_err(|_| ReadNeedsStreamError)?;
-        let covers_match = |hole: &LogOperation| {
-            let before = run.partition_point(|index| *index < hole.first_index());
-            run.get(before).is_some_and(|index| *index <= hole.index)
-        };
-        if operations.iter().any(|it| it.is_hole() && covers_match(it)) {
-            return Err(ReadNeedsStreamError);
+            .fetch(run.indexes[0], end, bytes_for(run.indexes))
+            .await;
+        Ok((run, fetched.map_err(|_| ReadNeedsStreamError)?))
+    }
+
+    /// Takes the operations from the start of a run on. Returns the matches that they do not reach.
+    fn add_fetched<'a>(
+        &self,
+        filter: &SubjectFilter,
+        run: &'a [OperationIndex],
+        operations: Vec<LogOperation>,
+        partial: &mut PartialSubjectRead,
+    ) -> Result<&'a [OperationIndex], ReadNeedsStreamError> {
+        let mut rest = run;
+        for operation in operations {
+            match rest.split_first() {
+                Some((next, _)) if operation.index < *next => {}
+                Some(_) if operation.is_hole() => return Err(ReadNeedsStreamError),
+                Some((_, later)) => {
+                    self.add(filter, operation.index, self.cache(operation), partial)?;
+                    rest = later;
+                }
+                None if operation.subject().is_empty() => {}
+                None => _ = self.cache(operation),
+            }
         }
-        let read_ahead = operations.extract_if(.., |operation| operation.index > last);
-        for operation in read_ahead.filter(|operation| !operation.subject().is_empty()) {
-            self.cache(operation);
-        }
-        operations.retain(|operation| run.binary_search(&operation.index).is_ok());
-        let rest = &run[operations.len()..];
-        Ok((operations, rest))
+        Ok(rest)
     }
 
     fn cache(&self, operation: LogOperation) -> OperationCacheEntry {

@@ -43,6 +43,7 @@ use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_net::budget::{MemoryBudget, MemoryBudgetReservation};
 use raftlog_net::streams::{LogTailCache, LogTailCachePool};
 use raftlog_replicate_log::LogOperation;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use crate::committed::{CommittedLog, LogReadError};
@@ -110,6 +111,8 @@ pub struct OperationReader {
     live: Mutex<EncodedLogTailCaches>,
     cache: OperationCache,
     load_fetches: Semaphore,
+    /// One for each thread of the runtime.
+    load_turns: Semaphore,
     metrics: OperationReaderMetrics,
 }
 
@@ -148,6 +151,7 @@ impl OperationReader {
             live: Mutex::new(EncodedLogTailCaches::new(None)),
             cache: OperationCache::new(cache_bytes),
             load_fetches: Semaphore::new(load::FETCHES_MAX),
+            load_turns: Semaphore::new(Handle::try_current().map_or(1, |it| it.metrics().num_workers())),
             metrics,
         })
     }

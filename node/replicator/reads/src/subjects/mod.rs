@@ -73,6 +73,8 @@ pub use table::MemtableLimits;
 
 /// Maximum number of searches at a time, and likewise of lookups. Each has a thread.
 const SEARCHES_MAX: usize = 4;
+/// Maximum number of threads on which loads wait for the files. A disk serves many reads at a time.
+const LOAD_THREADS_MAX: usize = 16;
 /// Up to this many subjects are first searched without a change of thread.
 const SUBJECTS_IN_PLACE_MAX: usize = 256;
 /// Maximum number of counts at a time.
@@ -126,6 +128,8 @@ struct SubjectIndexInner {
     needed: CancellationToken,
     subscriptions: SubjectSubscriptions,
     searches: Arc<Semaphore>,
+    /// Loads have their own slots, because each is short.
+    loads: Arc<Semaphore>,
     /// Lookups have their own slots, so that reads do not delay appends.
     lookups: Arc<Semaphore>,
     /// Counts have their own slots, because a count may go through a whole file.
@@ -199,6 +203,7 @@ impl SubjectIndex {
             needed: CancellationToken::new(),
             subscriptions: SubjectSubscriptions::after(setup.commit.index),
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
+            loads: Arc::new(Semaphore::new(LOAD_THREADS_MAX)),
             lookups: Arc::new(Semaphore::new(SEARCHES_MAX)),
             counts: Arc::new(Semaphore::new(COUNTS_MAX)),
             walks: Arc::new(Semaphore::new(1)),

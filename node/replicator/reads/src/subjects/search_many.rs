@@ -1,22 +1,23 @@
-//! The searches of several loads, which need no change of thread while the page cache has their files, and otherwise share one.
+//! The searches of several loads, which need no change of thread while the page cache has their files, and otherwise
+//! wait for the disk on several.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use raftlog_model::ids::OperationIndex;
 use tokio::time::timeout;
 
-use super::{
-    IndexShutdownError, LogSearchRange, SUBJECTS_IN_PLACE_MAX, SubjectFilter, SubjectIndex,
-    SubjectIndexInner, in_slot,
-};
+use super::{LogSearchRange, SUBJECTS_IN_PLACE_MAX, SubjectFilter, SubjectIndex, SubjectIndexInner, in_slot};
 use crate::disk_wait::DiskWait;
 
 /// The index follows each commit within a moment. If it takes longer than this, it is catching up, and a read of the log is quicker.
 const INDEXING_WAIT_MAX: Duration = Duration::from_millis(50);
+/// This many searches share a thread if they have to wait for the disk.
+const SEARCHES_PER_THREAD: usize = 4;
 
 /// A search for up to `count` matches at the start of a range of committed operations.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct SubjectSearch {
     pub(crate) filter: SubjectFilter,
     /// `None` if the range is empty.
@@ -25,50 +26,45 @@ pub(crate) struct SubjectSearch {
 }
 
 impl SubjectIndex {
-    /// The matches of each search in ascending order, or `None` if the index alone cannot tell them.
-    pub(crate) async fn search_many(&self, searches: Vec<SubjectSearch>) -> Vec<Option<Vec<OperationIndex>>> {
-        let count = searches.len();
-        let ends = searches.iter().filter_map(|search| Some(search.range?.last));
-        let last = ends.max().unwrap_or_default();
-        let matches = async {
-            self.0.loaded().await?;
+    /// Waits a moment until the operations up to `last` are indexed. Otherwise searches meet a gap.
+    pub(crate) async fn catch_up(&self, last: OperationIndex) {
+        if self.0.loaded().await.is_ok() {
             let mut indexed = self.0.indexed.subscribe();
-            // After the timeout, the searches meet a gap.
             let _ = timeout(INDEXING_WAIT_MAX, indexed.wait_for(|indexed| *indexed >= last)).await;
-            let mut matches = vec![None; count];
-            let subjects: usize = searches.iter().map(|search| search.filter.patterns().len()).sum();
-            if subjects <= SUBJECTS_IN_PLACE_MAX {
-                self.0
-                    .search_remaining(&searches, &mut matches, DiskWait::Forbidden);
-            }
-            if matches.iter().all(Option::is_some) {
-                return Ok(matches);
-            }
-            let shared = Arc::clone(&self.0);
-            let work = move || {
-                shared.search_remaining(&searches, &mut matches, DiskWait::Allowed);
-                matches
-            };
-            in_slot(&self.0.searches, work).await
+        }
+    }
+
+    /// The matches of each search in ascending order, or `None` if the index alone cannot tell them.
+    pub(crate) async fn search_many(&self, searches: &[SubjectSearch]) -> Vec<Option<Vec<OperationIndex>>> {
+        let subjects: usize = searches.iter().map(|search| search.filter.patterns().len()).sum();
+        let in_place = |search| {
+            let is_cheap = subjects <= SUBJECTS_IN_PLACE_MAX;
+            is_cheap.then(|| self.0.search_whole(search, DiskWait::Forbidden))?
         };
+        let mut matches: Vec<_> = searches.iter().map(in_place).collect();
+        let remaining: Vec<_> = (0..searches.len()).filter(|at| matches[*at].is_none()).collect();
+        let mut threads = Vec::new();
+        for group in remaining.chunks(SEARCHES_PER_THREAD) {
+            threads.push(self.search_on_thread(group.iter().map(|at| searches[*at].clone()).collect()));
+        }
+        for (group, results) in remaining.chunks(SEARCHES_PER_THREAD).zip(join_all(threads).await) {
+            for (at, found) in group.iter().zip(results) {
+                matches[*at] = found;
+            }
+        }
         matches
-            .await
-            .unwrap_or_else(|IndexShutdownError| vec![None; count])
+    }
+
+    /// Returns nothing if the process shuts down.
+    async fn search_on_thread(&self, searches: Vec<SubjectSearch>) -> Vec<Option<Vec<OperationIndex>>> {
+        let shared = Arc::clone(&self.0);
+        let search = move |search| shared.search_whole(&search, DiskWait::Allowed);
+        let found = in_slot(&self.0.loads, move || searches.into_iter().map(search).collect()).await;
+        found.unwrap_or_default()
     }
 }
 
 impl SubjectIndexInner {
-    fn search_remaining(
-        &self,
-        searches: &[SubjectSearch],
-        matches: &mut [Option<Vec<OperationIndex>>],
-        wait: DiskWait,
-    ) {
-        for (search, found) in searches.iter().zip(matches).filter(|(_, found)| found.is_none()) {
-            *found = self.search_whole(search, wait);
-        }
-    }
-
     fn search_whole(&self, search: &SubjectSearch, wait: DiskWait) -> Option<Vec<OperationIndex>> {
         let Some(range) = search.range else {
             return Some(Vec::new());

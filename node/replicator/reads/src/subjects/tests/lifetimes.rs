@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{IndexSearchCase, any_subject, append, filter};
-use crate::committed::{CommittedLog, LogClusterLineage, LogReadError};
+use crate::committed::{CommittedLog, ImmediateFetch, LogClusterLineage, LogReadError};
 use crate::reader::OperationReader;
 use crate::subjects::table::MemtableLimits;
 use crate::subjects::{
@@ -182,6 +182,10 @@ impl CommittedLog for MockCommittedLog {
             push_joining_holes(&mut read, operation.clone());
         }
         Ok(read)
+    }
+
+    fn fetch_at_once(&self, _: OperationIndex, _: OperationIndex, _: usize) -> ImmediateFetch {
+        ImmediateFetch::InLongBlock
     }
 
     async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError> {
