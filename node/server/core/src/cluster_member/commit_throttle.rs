@@ -8,8 +8,8 @@ use raftlog_time::MonotonicTime;
 
 /// Minimum time between reports, unless clients wait for them.
 const INTERVAL: Duration = Duration::from_millis(10);
-/// A delay counts as idle if nothing was committed for this long at its end, which is its second half.
-const IDLE_AFTER: Duration = INTERVAL.checked_div(2).expect("the divisor is not 0");
+/// The same for a follower that nobody watches, while the load is high.
+const UNOBSERVED_INTERVAL: Duration = Duration::from_millis(40);
 /// After a client has waited for an execution, reports are not delayed for this time.
 const AWAITED_FOR: Duration = Duration::from_secs(1);
 /// After this many consecutive delays during which commits ceased, clients are assumed to wait for executions.
@@ -20,6 +20,8 @@ const IDLE_DELAYS_MAX: u32 = 3;
 pub(super) struct CommitThrottle {
     /// No report is due before this time.
     next: MonotonicTime,
+    /// The delay counts as idle if nothing was committed for this long at its end, which is its second half.
+    idle_after: Duration,
     /// Whether a report waits for that time.
     is_delaying: bool,
     /// Until this time, a client is assumed to wait for executions, and no report is delayed.
@@ -66,7 +68,7 @@ impl CommitThrottle {
         }
         if self.is_delaying && !is_delayed {
             // A client that watches, or that the executor calls, may submit nothing until it has seen its last operation.
-            let was_idle = now >= self.committed_at + IDLE_AFTER;
+            let was_idle = now >= self.committed_at + self.idle_after;
             self.idle_delays = if was_idle { self.idle_delays + 1 } else { 0 };
             if self.idle_delays == IDLE_DELAYS_MAX {
                 self.idle_delays = 0;
@@ -76,9 +78,15 @@ impl CommitThrottle {
         self.is_delaying = is_delayed;
     }
 
-    /// All commits were reported.
-    pub(super) fn reported(&mut self, now: MonotonicTime) {
-        self.next = now + INTERVAL;
+    /// All commits were reported. See [`UNOBSERVED_INTERVAL`] for `is_unobserved`.
+    pub(super) fn reported(&mut self, now: MonotonicTime, is_unobserved: bool) {
+        let interval = if is_unobserved {
+            UNOBSERVED_INTERVAL
+        } else {
+            INTERVAL
+        };
+        self.next = now + interval;
+        self.idle_after = interval / 2;
     }
 }
 
@@ -98,7 +106,7 @@ mod tests {
             if !is_delayed {
                 reported = commit;
                 reports += 1;
-                pace.reported(now);
+                pace.reported(now, false);
             }
         }
         reports

@@ -340,7 +340,8 @@ impl JoinedNodeCore {
                 .feed
                 .has_unsent_commits(self::feed_view(&self.raft))
         {
-            self.replicator.throttle.reported(now);
+            let is_unobserved = self.raft.is_load_high() && !self.raft.is_leader() && !self.raft.is_watched();
+            self.replicator.throttle.reported(now, is_unobserved);
         }
         self.send_cutoffs_when_full(outputs);
         has_read

@@ -167,6 +167,11 @@ impl<A: RaftApplication> Raft<A> {
         self.health.is_watched = is_watched;
     }
 
+    /// Whether clients watch the local replicator.
+    pub fn is_watched(&self) -> bool {
+        self.health.is_watched
+    }
+
     /// Whether the local replicator should learn of each commit at once.
     pub fn is_commit_urgent(&self) -> bool {
         self.health.is_watched && !self.load.is_high()
