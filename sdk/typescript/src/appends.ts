@@ -1,10 +1,11 @@
 // Makes the attempts of appends. All attempts that may take effect have one sequence or one key, so the cluster appends at most once.
 
 import { attach, ATTACHMENTS } from "./attachments.js";
-import { aborted, type Attempts, type Cluster, type Request } from "./cluster.js";
+import type { Attempts, Cluster, Request } from "./cluster.js";
 import { Failure, problemFailure } from "./failure.js";
 import { OptionalRoute } from "./route.js";
-import { Session, type Ticket } from "./session.js";
+import type { Session, Ticket } from "./session.js";
+import { Sessions } from "./sessions.js";
 import { type Part, Sharing } from "./sharing.js";
 import type { Submission, WireAppended } from "./submission.js";
 
@@ -14,18 +15,18 @@ const SHARED_BYTES_MAX = 64 << 10;
 const REQUEST_BYTES_MAX = 256 << 10;
 const STUCK_AFTER = 1_000;
 const TOO_LARGE = 413;
-/** The session has ended, or belongs to another identity. */
+/** The session has ended, or may belong to an identity that the client had before. */
 const SESSION_REFUSALS = ["SESSION_EXPIRED", "FORBIDDEN"];
 
-/** An append in progress. It has a key, or gets a ticket when it is first sent. */
+/** An append in progress. It has a key, or gets a ticket or a key when it is first sent. */
 export interface AppendCall {
   readonly submission: Submission;
   readonly waits: boolean;
   readonly attempts: Attempts;
   key?: string;
   ticket?: Ticket;
-  /** The cluster has refused its first session. */
-  wasRefused?: boolean;
+  /** The last session in which the cluster has refused it. */
+  refusedIn?: Session;
 }
 
 interface AppendPart extends Part {
@@ -46,6 +47,12 @@ export function randomKey(): string {
 export function endTicket(call: AppendCall): void {
   call.ticket?.session.end(call.ticket.sequence);
   call.ticket = undefined;
+}
+
+/** While nothing is appended, any new key is safe. */
+function moveToKey(call: AppendCall): void {
+  endTicket(call);
+  call.key ??= randomKey();
 }
 
 function toRequest(path: string, { waits }: AppendCall, headers: Request["headers"], body: Request["body"]): Request {
@@ -80,22 +87,28 @@ export class Appends {
         throw error;
       }),
   });
-  /** For new submissions. Earlier ones stay in their own. */
-  #session: Session | undefined;
-  /** By their opener. */
-  readonly #openings = new Map<unknown, Promise<Session>>();
+  readonly #sessions: Sessions;
 
-  constructor(readonly cluster: Cluster) {}
+  constructor(readonly cluster: Cluster) {
+    this.#sessions = new Sessions(cluster);
+  }
 
+  /**
+   * `FORBIDDEN` is the reason both for a subject and for the session of another identity. So such a call goes on with a key, and only
+   * its success shows that the session was the cause.
+   */
   async attempt(call: AppendCall, address: string, signal: AbortSignal): Promise<WireAppended> {
+    const appended = await this.#attempt(call, address, signal);
+    if (call.refusedIn) this.#sessions.leave(call.refusedIn);
+    return appended;
+  }
+
+  async #attempt(call: AppendCall, address: string, signal: AbortSignal): Promise<WireAppended> {
     const headers = await this.cluster.callerAuthorization(signal);
     for (;;) {
       // A call that may be in its session has to stay there.
       const mayMove = !call.attempts.isUncertain;
-      if (this.#route.isMissing && mayMove) {
-        endTicket(call);
-        call.key ??= randomKey();
-      }
+      if (this.#route.isMissing && mayMove) moveToKey(call);
       // A node without the route may also break the connection while the body arrives.
       if (call.key !== undefined && (this.#route.isMissing || call.attempts.best)) return this.#submit(call, address, headers, signal);
       try {
@@ -106,10 +119,13 @@ export class Appends {
           throw new Failure(`${address}: it lacks /v1/appends, where this append has to be repeated`, "");
         }
         if (!call.ticket || !(error instanceof Failure) || !SESSION_REFUSALS.includes(error.reason)) throw error;
-        if (this.#session === call.ticket.session) this.#session = undefined;
-        if (!mayMove || error.isUncertain || call.wasRefused) throw error;
-        call.wasRefused = true;
-        endTicket(call);
+        const { session } = call.ticket;
+        const hasExpired = error.reason === "SESSION_EXPIRED";
+        if (hasExpired) this.#sessions.leave(session);
+        if (!mayMove || error.isUncertain) throw error;
+        if (hasExpired && !call.refusedIn) endTicket(call);
+        else moveToKey(call);
+        call.refusedIn = session;
       }
     }
   }
@@ -123,7 +139,7 @@ export class Appends {
       return outcome;
     };
     const isShared = this.cluster.sharesRequests && !call.waits && part.bytes <= SHARED_BYTES_MAX;
-    const kind = call.key === undefined ? `session ${call.ticket?.session.id ?? ""} ${call.wasRefused}` : "key";
+    const kind = call.key === undefined ? `session ${call.ticket?.session.id ?? ""}` : "key";
     let outcome: Outcome;
     try {
       outcome = await (isShared ? this.#sharing.run(part, kind, signal, alone) : alone());
@@ -140,14 +156,17 @@ export class Appends {
   async #post(parts: [AppendPart, ...AppendPart[]], signal: AbortSignal): Promise<(Outcome | undefined)[]> {
     const [first] = parts;
     const isNew = first.call.key === undefined && !first.call.ticket;
-    let session = isNew ? this.#sessionFor(first) : undefined;
-    // A submission whose outcome is unknown holds up all later sequences, so a session can run out of room for good.
-    while (isNew && (session?.room ?? 0) < parts.length) session = await this.#open(first, signal);
+    let session: Session | undefined;
+    if (isNew) {
+      do session = this.#sessions.withRoom(first, parts.length);
+      while (!session && (await this.#sessions.open(first, signal)));
+    }
     const [head, ...tail] = parts.filter((part) => !part.signal.aborted);
     if (!head) return [];
     const sent: [AppendPart, ...AppendPart[]] = [head, ...tail];
     for (const part of sent) {
-      part.call.ticket ??= session?.begin();
+      if (session) part.call.ticket = session.begin();
+      else if (isNew) moveToKey(part.call);
       part.isSent = true;
     }
     const response = await this.cluster.send(first.address, toSharedRequest(sent), signal);
@@ -155,39 +174,6 @@ export class Appends {
     if (outcomes?.length !== sent.length) throw Failure.ofStranger(first.address);
     const byPart = new Map(sent.map((part, at) => [part, outcomes[at]]));
     return parts.map((part) => byPart.get(part));
-  }
-
-  /** Without shared requests, the application's `fetch` may give each call another identity. */
-  #opener({ call, headers }: AppendPart): unknown {
-    return call.wasRefused && !this.cluster.sharesRequests ? call : headers.authorization;
-  }
-
-  /** Another token is usually a renewed one of the same identity. So only a refused call insists on a session of its own token. */
-  #sessionFor(part: AppendPart): Session | undefined {
-    return !part.call.wasRefused || this.#session?.opener === this.#opener(part) ? this.#session : undefined;
-  }
-
-  /** Concurrent callers open one session. */
-  async #open(part: AppendPart, signal: AbortSignal): Promise<Session> {
-    const opener = this.#opener(part);
-    const opening = this.#openings.get(opener) ?? this.#requestSession(part, opener, signal).finally(() => this.#openings.delete(opener));
-    this.#openings.set(opener, opening);
-    const session = await Promise.race([opening, aborted(signal)]);
-    if (!session) throw new Failure(`${part.address}: no answer`, "");
-    return session;
-  }
-
-  async #requestSession({ address, headers }: AppendPart, opener: unknown, signal: AbortSignal): Promise<Session> {
-    try {
-      const response = await this.cluster.send(address, { action: "append", method: "POST", path: "/v1/sessions", headers }, signal);
-      const { client_id: id } = (await response.json()) as { client_id?: unknown };
-      if (typeof id !== "string") throw Failure.ofStranger(address);
-      this.#session = new Session(id, opener);
-      return this.#session;
-    } catch (error) {
-      // Callers that are at other nodes get it too.
-      throw this.cluster.toFailure(address, error);
-    }
   }
 
   async #submit(call: AppendCall, address: string, credentials: Part["headers"], signal: AbortSignal): Promise<WireAppended> {

@@ -91,6 +91,8 @@ export class Cluster {
   readonly timeout: number;
   readonly logger: Logger;
   readonly sharesRequests: boolean;
+  /** The application's `fetch` may give each call another identity. */
+  readonly hidesIdentities: boolean;
   readonly #credentials: Credentials;
   readonly #hasTokenFunction: boolean;
   #current = 0;
@@ -106,6 +108,7 @@ export class Cluster {
     }
     this.timeout = options.timeout ?? 15_000;
     this.sharesRequests = options.shareRequests ?? true;
+    this.hidesIdentities = !this.sharesRequests && options.fetch !== undefined;
     this.#hasTokenFunction = typeof options.token === "function";
   }
 

@@ -12,11 +12,7 @@ export class Session {
   /** The higher sequences that have ended. */
   readonly #ended = new Set<number>();
 
-  constructor(
-    readonly id: string,
-    /** Stands for the credentials with which it was opened. */
-    readonly opener?: unknown,
-  ) {}
+  constructor(readonly id: string) {}
 
   /** The number of sequences that can begin now. */
   get room(): number {

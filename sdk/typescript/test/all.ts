@@ -17,6 +17,7 @@ await import("./failures.js");
 await import("./mistakes.js");
 await import("./package.js");
 await import("./pulls.js");
+await import("./sessions.js");
 await import("./sharing.js");
 
 for (const place of ["Node.js", "a browser"]) {

@@ -77,7 +77,7 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
       for (const isOfItems of [false, true]) {
         nodes.begin([], { status, reason, isOfItems });
         has(await call(append("a")), { error: reason, appended: "no" });
-        // A client whose identity has changed needs a new session.
+        // The session may belong to another identity, so the client tries a key.
         assert.equal(nodes.requests, reason === "FORBIDDEN" ? 2 : 1);
       }
     }
