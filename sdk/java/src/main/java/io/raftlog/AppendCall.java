@@ -1,7 +1,6 @@
 package io.raftlog;
 
 import java.util.Set;
-import java.util.UUID;
 import java.util.function.Function;
 
 /**
@@ -9,7 +8,7 @@ import java.util.function.Function;
  * cluster appends it at most once.
  */
 final class AppendCall {
-  /** The session has ended, or belongs to an identity that the client had before. */
+  /** The session has ended, or may belong to an identity that the client had before. */
   private static final Set<String> SESSION_REFUSALS = Set.of("SESSION_EXPIRED", "FORBIDDEN");
 
   private static final Request ANY_REQUEST = Request.post("append", "/v1/appends");
@@ -22,7 +21,9 @@ final class AppendCall {
   /** It is null until an attempt needs it, unless the application has given a key. */
   private Submission.Name name;
 
-  private boolean wasRefused;
+  /** The last session in which the cluster has refused it, or null. */
+  private Session refusedIn;
+
   private Json committed;
 
   AppendCall(Cluster cluster, Appends appends, Traces traces, Append append) {
@@ -47,6 +48,9 @@ final class AppendCall {
     Cluster.Attempt<T> attempt =
         (address, _, end) -> {
           Json response = send(address, end);
+          if (refusedIn != null) {
+            appends.sessions.leave(refusedIn);
+          }
           try {
             return decode.apply(checkExecuted(response));
           } catch (Json.MalformedException error) {
@@ -94,17 +98,28 @@ final class AppendCall {
     }
   }
 
-  /** Returns whether the call begins again in another session, which it does at most once. */
+  /**
+   * Returns whether the call begins again. FORBIDDEN is the reason both for a subject and for the
+   * session of another identity. So such a call goes on with a key, and only its success shows that
+   * the session was the cause.
+   */
   private boolean leavesSession(Failure failure) {
     if (!(name instanceof Session.Ticket ticket) || !SESSION_REFUSALS.contains(failure.reason())) {
       return false;
     }
-    appends.sessions.leave(ticket.session());
-    if (attempts.isUncertain || wasRefused) {
+    boolean hasExpired = failure.reason().equals("SESSION_EXPIRED");
+    if (hasExpired) {
+      appends.sessions.leave(ticket.session());
+    }
+    if (attempts.isUncertain) {
       return false;
     }
-    wasRefused = true;
-    endTicket();
+    if (hasExpired && refusedIn == null) {
+      endTicket();
+    } else {
+      moveToKey();
+    }
+    refusedIn = ticket.session();
     return true;
   }
 
@@ -120,7 +135,7 @@ final class AppendCall {
   private void moveToKey() {
     endTicket();
     if (name == null) {
-      name = new Submission.Key(UUID.randomUUID().toString());
+      name = Submission.Key.random();
     }
   }
 

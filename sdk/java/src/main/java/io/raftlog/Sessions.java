@@ -1,6 +1,9 @@
 package io.raftlog;
 
+import java.time.Duration;
+import java.util.ArrayDeque;
 import java.util.Optional;
+import java.util.Queue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.Lock;
@@ -8,18 +11,29 @@ import java.util.concurrent.locks.ReentrantLock;
 
 /** Has the session for new submissions. Earlier ones stay in their own. */
 final class Sessions {
+  /** Each new session may evict that of another client, and the identity may change often. */
+  private static final int OPENINGS_MAX = 16;
+
+  private static final Duration OPENINGS_PERIOD = Duration.ofMinutes(1);
+
   private final Cluster cluster;
   private final AtomicReference<Session> current = new AtomicReference<>();
 
   /** Concurrent callers open one session. */
   private final Lock opening = new ReentrantLock();
 
+  /** For each recent opening, the time until which it counts. It belongs to the lock. */
+  private final Queue<Deadline> recentOpenings = new ArrayDeque<>();
+
   Sessions(Cluster cluster) {
     this.cluster = cluster;
   }
 
-  /** Opens a session at this node if there is none with room. A failure appends nothing. */
-  Session.Ticket begin(String address, Deadline end) throws InterruptedException {
+  /**
+   * Opens a session at this node if there is none with room, or returns a key after too many
+   * openings. A failure appends nothing.
+   */
+  Submission.Name begin(String address, Deadline end) throws InterruptedException {
     Optional<Session.Ticket> ticket = tryBegin();
     if (ticket.isPresent()) {
       return ticket.get();
@@ -29,7 +43,11 @@ final class Sessions {
     }
     try {
       ticket = tryBegin();
-      return ticket.isPresent() ? ticket.get() : open(address, end);
+      if (ticket.isPresent()) {
+        return ticket.get();
+      }
+      recentOpenings.removeIf(Deadline::hasPassed);
+      return recentOpenings.size() < OPENINGS_MAX ? open(address, end) : Submission.Key.random();
     } finally {
       opening.unlock();
     }
@@ -49,10 +67,11 @@ final class Sessions {
             new Attempts(cluster));
     Session.Ticket first = session.begin().orElseThrow();
     current.set(session);
+    recentOpenings.add(Deadline.after(OPENINGS_PERIOD));
     return first;
   }
 
-  /** For a session that the cluster refuses. */
+  /** For a session that has ended, or belongs to another identity. */
   void leave(Session session) {
     current.compareAndSet(session, null);
   }

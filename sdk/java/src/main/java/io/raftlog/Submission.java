@@ -6,6 +6,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.UUID;
 import java.util.function.Function;
 
 /** An append on its way to the cluster, and the requests that carry it. */
@@ -17,7 +18,11 @@ record Submission(List<NewOperation> operations, Map<String, Long> conditions, b
   }
 
   /** An idempotency key. */
-  record Key(String toKey) implements Name {}
+  record Key(String toKey) implements Name {
+    static Key random() {
+      return new Key(UUID.randomUUID().toString());
+    }
+  }
 
   record Named(Submission submission, Name name) {}
 
