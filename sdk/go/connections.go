@@ -119,7 +119,8 @@ func (p *connections) connection(address string, id identity) *connection {
 			clear(p.current)
 		}
 		c = &connection{dialer: dialer{address: address, tls: id.tls, extra: p.dial, lookUp: p.lookUp}, dialed: make(chan struct{})}
-		c.loads.slots = make(chan struct{}, loadCallsMax)
+		c.loads.slot = make(chan struct{}, 1)
+		c.loads.secondSlot = make(chan struct{}, 1)
 		p.current[address] = c
 		go p.run(c)
 	}

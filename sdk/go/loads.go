@@ -25,8 +25,11 @@ const (
 	// A batch is full with this many loads or bytes.
 	batchLoadsMax = 256
 	batchBytesMax = 32 << 10
-	// A batch waits while this many calls are in progress, because few large calls cost less than many small ones.
-	loadCallsMax = 1
+	// A batch waits while a call is in progress, because few large calls cost less than many small ones. With this many loads, it is
+	// worth a second call, on which the servers work while the client handles the first response.
+	secondCallLoadsMin = 24
+	// With no call in progress, a batch ends here, so that the next loads make the second.
+	firstCallLoadsMax = 32
 	// A batch waits at most this long, so that a slow call or a long round trip delays it only a little.
 	batchWaitMax = 10 * time.Millisecond
 	// An error without a reason that comes sooner may be from a proxy that has no route for ReadMany.
@@ -37,8 +40,10 @@ const (
 
 // A loadBatcher combines the loads of one connection.
 type loadBatcher struct {
-	// slots has an element for each call that batches wait for.
-	slots chan struct{}
+	// slot has an element during a call that batches wait for.
+	slot chan struct{}
+	// secondSlot has an element while a large batch runs beside that call.
+	secondSlot chan struct{}
 
 	mu sync.Mutex
 	// open is the batch that a load can join, or nil.
@@ -59,6 +64,11 @@ type loadBatch struct {
 	link           link
 	reads          []*raftlogv1.ReadRequest
 	bytes, callers int
+	// isDue is set once it no longer waits for a slot.
+	isDue bool
+
+	// large is closed once it has secondCallLoadsMin loads.
+	large chan struct{}
 
 	// done is closed once result is set.
 	done   chan struct{}
@@ -108,20 +118,20 @@ func (b *loadBatcher) load(ctx context.Context, l link, read *raftlogv1.ReadRequ
 
 func (b *loadBatcher) tryAcquireSlot() bool {
 	select {
-	case b.slots <- struct{}{}:
+	case b.slot <- struct{}{}:
 		return true
 	default:
 		return false
 	}
 }
 
-func (b *loadBatcher) releaseSlot() { <-b.slots }
+func (b *loadBatcher) releaseSlot() { <-b.slot }
 
 // join adds a load to the open batch, or to a new one. It needs b.mu.
 func (b *loadBatcher) join(l link, read *raftlogv1.ReadRequest) (batch *loadBatch, position int) {
 	if b.open == nil {
 		ctx, cancel := context.WithCancel(l.pool.open)
-		b.open = &loadBatch{cancel: cancel, done: make(chan struct{})}
+		b.open = &loadBatch{cancel: cancel, large: make(chan struct{}), done: make(chan struct{})}
 		go b.send(ctx, b.open)
 	}
 	batch = b.open
@@ -129,7 +139,11 @@ func (b *loadBatcher) join(l link, read *raftlogv1.ReadRequest) (batch *loadBatc
 	batch.reads = append(batch.reads, read)
 	batch.bytes += proto.Size(read)
 	batch.callers++
-	if len(batch.reads) >= batchLoadsMax || batch.bytes >= batchBytesMax {
+	if len(batch.reads) == secondCallLoadsMin {
+		close(batch.large)
+	}
+	isFirst := len(b.secondSlot) == 0 && (batch.isDue || len(b.slot) == 0)
+	if len(batch.reads) >= batchLoadsMax || batch.bytes >= batchBytesMax || (isFirst && len(batch.reads) == firstCallLoadsMax) {
 		b.seal(batch)
 	}
 	return batch, len(batch.reads) - 1
@@ -157,19 +171,40 @@ func (b *loadBatcher) seal(batch *loadBatch) {
 func (b *loadBatcher) send(ctx context.Context, batch *loadBatch) {
 	defer batch.cancel()
 	defer close(batch.done)
-	select {
-	case b.slots <- struct{}{}:
-		defer b.releaseSlot()
-	case <-time.After(batchWaitMax):
+	if slot := b.awaitSlot(batch); slot != nil {
+		defer func() { <-slot }()
 	}
 	b.gather(batch)
 	batch.result = b.call(ctx, batch.link, batch.reads)
+}
+
+// awaitSlot returns the channel in which the batch has got a slot, or nil if it has waited long enough.
+func (b *loadBatcher) awaitSlot(batch *loadBatch) chan struct{} {
+	if b.tryAcquireSlot() {
+		return b.slot
+	}
+	timeout := time.After(batchWaitMax)
+	large := batch.large
+	var second chan struct{}
+	for {
+		select {
+		case b.slot <- struct{}{}:
+			return b.slot
+		case <-large:
+			large, second = nil, b.secondSlot
+		case second <- struct{}{}:
+			return second
+		case <-timeout:
+			return nil
+		}
+	}
 }
 
 // gather lets other goroutines run for as long as they add loads, and then seals the batch.
 func (b *loadBatcher) gather(batch *loadBatch) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	batch.isDue = true
 	for range gatheringTurnsMax {
 		before := len(batch.reads)
 		b.mu.Unlock()

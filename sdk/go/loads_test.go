@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -129,4 +130,19 @@ func TestCallThatHangsEndsWithItsCallers(t *testing.T) {
 		<-call.Done()
 	}
 	equal(t, servedBy(t.Context(), connect(t, hung+","+namedNode("b", succeed).start(t), WithTimeout(4*time.Second))), "b.Read")
+}
+
+func TestOnlyALargeBatchTakesTheSecondSlot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := loadBatcher{slot: make(chan struct{}, 1), secondSlot: make(chan struct{}, 1)}
+		small, large := &loadBatch{large: make(chan struct{})}, &loadBatch{large: make(chan struct{})}
+		close(large.large)
+		began := time.Now()
+		equal(t, b.awaitSlot(large), b.slot)
+		equal(t, b.awaitSlot(small), nil)
+		equal(t, b.awaitSlot(large), b.secondSlot)
+		equal(t, b.awaitSlot(large), nil)
+		equal(t, time.Since(began), 2*batchWaitMax)
+	})
 }

@@ -12,7 +12,7 @@ use raftlog_proto::{
     MESSAGE_BYTES_MAX,
     v1::{ReadManyRequest, ReadOutcome, ReadRequest, ReadResponse, operation_log_client::OperationLogClient},
 };
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::{Code, Status};
 
 use super::GrpcConnection;
@@ -27,8 +27,11 @@ const BATCH_LOADS_MAX: usize = 256;
 const BATCH_SUBJECT_BYTES_MAX: usize = 32 << 10;
 /// The size of the tag and the length of an encoded subject.
 const SUBJECT_OVERHEAD_BYTES: usize = 3;
-/// A batch waits while this many calls are in progress, because few large calls cost less than many small ones.
-const CALLS_MAX: usize = 1;
+/// A batch waits while a call is in progress, because few large calls cost less than many small ones. With this many loads, it is worth a
+/// second call, on which the servers work while the client handles the first response.
+const SECOND_CALL_LOADS_MIN: usize = 24;
+/// With no call in progress, a batch ends here, so that the next loads make the second.
+const FIRST_CALL_LOADS_MAX: usize = 32;
 /// A batch waits at most this long, so that a slow call or a long round trip delays it only a little.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(10);
 /// An error without a reason that comes sooner may be from a proxy that has no route for the call.
@@ -58,7 +61,10 @@ impl From<ReadOutcome> for BatchedSubjectReadOutcome {
 /// Combines the loads of one connection.
 #[derive(Debug)]
 pub(crate) struct SubjectReadBatcher {
-    slots: Semaphore,
+    /// Taken during a call that batches wait for.
+    slot: Arc<Semaphore>,
+    /// Taken while a large batch runs beside that call.
+    second_slot: Arc<Semaphore>,
     state: Mutex<SubjectReadBatcherState>,
 }
 
@@ -66,9 +72,13 @@ pub(crate) struct SubjectReadBatcher {
 struct SubjectReadBatcherState {
     /// The queue of the latest batch. Its task owns the other end, so no load waits for a task whose runtime has ended.
     queue: Option<mpsc::Sender<QueuedSubjectRead>>,
-    queued_bytes: usize,
+    /// The loads and bytes that still fit into that batch.
+    free_loads: usize,
+    free_bytes: usize,
     /// The identity with which that batch is sent.
     identity: CallCredentials,
+    /// The last batch had several loads, so the next load is likely to be the first of several too.
+    was_shared: bool,
     unsupported_until: Option<Instant>,
     /// The last call has failed in a way that may mean the lack of `ReadMany`.
     is_suspect: bool,
@@ -83,7 +93,8 @@ struct QueuedSubjectRead {
 impl SubjectReadBatcher {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            slots: Semaphore::new(CALLS_MAX),
+            slot: Arc::new(Semaphore::new(1)),
+            second_slot: Arc::new(Semaphore::new(1)),
             state: Mutex::default(),
         })
     }
@@ -101,7 +112,8 @@ impl SubjectReadBatcher {
         if bytes > BATCH_SUBJECT_BYTES_MAX || self.is_unsupported(Instant::now()) {
             return BatchedSubjectReadOutcome::NeedsStream;
         }
-        let outcome = if let Ok(_slot) = self.slots.try_acquire() {
+        let was_shared = self.lock().was_shared;
+        let outcome = if !was_shared && let Ok(_slot) = self.slot.try_acquire() {
             self.call(connection, vec![read]).await.pop()
         } else {
             let (caller, outcome) = oneshot::channel();
@@ -118,22 +130,54 @@ impl SubjectReadBatcher {
     /// Adds a load to the latest batch, or to a new one if that is full or closed, or has an outdated token.
     fn enqueue(&self, connection: &GrpcConnection, mut load: QueuedSubjectRead, bytes: usize) {
         let mut state = self.lock();
-        state.queued_bytes += bytes;
-        if state.queued_bytes <= BATCH_SUBJECT_BYTES_MAX
+        if state.free_loads > 0
+            && state.free_bytes >= bytes
             && state.identity.token() == connection.identity().token()
             && let Some(queue) = &state.queue
         {
             match queue.try_send(load) {
-                Ok(()) => return,
+                Ok(()) => {
+                    state.free_loads -= 1;
+                    state.free_bytes -= bytes;
+                    return;
+                }
                 Err(rejected) => load = rejected.into_inner(),
             }
         }
-        let (queue, others) = mpsc::channel(BATCH_LOADS_MAX - 1);
+        let slot = Arc::clone(&self.slot).try_acquire_owned().ok();
+        let is_first = slot.is_some() && self.second_slot.available_permits() > 0;
+        let loads_max = if is_first {
+            FIRST_CALL_LOADS_MAX
+        } else {
+            BATCH_LOADS_MAX
+        };
+        let (queue, others) = mpsc::channel(loads_max - 1);
         state.queue = Some(queue);
-        state.queued_bytes = bytes;
+        state.free_loads = loads_max - 1;
+        state.free_bytes = BATCH_SUBJECT_BYTES_MAX - bytes;
         state.identity = connection.identity().clone();
         drop(state);
-        tokio::spawn(send_batch(connection.clone(), load, others));
+        tokio::spawn(send_batch(connection.clone(), slot, load, others));
+    }
+
+    /// Moves loads from `others` to `loads` for as long as the batch is too small for the second slot.
+    async fn wait_for_slot(
+        &self,
+        loads: &mut Vec<QueuedSubjectRead>,
+        others: &mut mpsc::Receiver<QueuedSubjectRead>,
+    ) -> Option<OwnedSemaphorePermit> {
+        let second = async {
+            while loads.len() < SECOND_CALL_LOADS_MIN {
+                loads.push(others.recv().await?);
+            }
+            Arc::clone(&self.second_slot).acquire_owned().await.ok()
+        };
+        tokio::select! {
+            biased;
+            slot = Arc::clone(&self.slot).acquire_owned() => slot.ok(),
+            Some(slot) = second => Some(slot),
+            () = tokio::time::sleep(BATCH_WAIT_MAX) => None,
+        }
     }
 
     /// Returns an outcome for each read.
@@ -180,18 +224,22 @@ impl SubjectReadBatcher {
 /// Waits for the turn of a batch, and makes its call. The call is cancelled when no caller waits for it.
 async fn send_batch(
     connection: GrpcConnection,
+    slot: Option<OwnedSemaphorePermit>,
     first: QueuedSubjectRead,
     mut others: mpsc::Receiver<QueuedSubjectRead>,
 ) {
     let batcher = connection.loads();
-    let _slot = tokio::time::timeout(BATCH_WAIT_MAX, batcher.slots.acquire()).await;
+    let mut loads = vec![first];
+    let _slot = match slot {
+        Some(slot) => Some(slot),
+        None => batcher.wait_for_slot(&mut loads, &mut others).await,
+    };
+    // Callers that the same response has woken join first.
+    tokio::task::yield_now().await;
     others.close();
-    let mut reads = vec![first.read];
-    let mut callers = vec![first.caller];
-    while let Some(load) = others.recv().await {
-        reads.push(load.read);
-        callers.push(load.caller);
-    }
+    while others.recv_many(&mut loads, BATCH_LOADS_MAX).await > 0 {}
+    batcher.lock().was_shared = loads.len() > 1;
+    let (reads, mut callers): (Vec<_>, Vec<_>) = loads.into_iter().map(|it| (it.read, it.caller)).unzip();
     let abandoned = async {
         for caller in &mut callers {
             caller.closed().await;
@@ -226,6 +274,23 @@ mod tests {
     use raftlog_proto::{error, reason};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_large_batch_takes_the_second_slot() {
+        let batcher = SubjectReadBatcher::new();
+        let slot_for = async |count| {
+            let (queue, mut others) = mpsc::channel(count);
+            for _ in 0..count {
+                let (read, caller) = (ReadRequest::default(), oneshot::channel().0);
+                queue.try_send(QueuedSubjectRead { read, caller }).unwrap();
+            }
+            batcher.wait_for_slot(&mut Vec::new(), &mut others).await
+        };
+        let _first = slot_for(1).await.unwrap();
+        assert!(slot_for(SECOND_CALL_LOADS_MIN - 1).await.is_none());
+        let _second = slot_for(SECOND_CALL_LOADS_MIN).await.unwrap();
+        assert!(slot_for(SECOND_CALL_LOADS_MIN).await.is_none());
+    }
 
     #[test]
     fn failure_of_a_member_is_told_from_the_lack_of_the_call() {
