@@ -22,7 +22,6 @@ import java.util.concurrent.TimeUnit;
 
 /** The workloads loads and commands of go/load/commands.go, with a thread for each caller. */
 final class Commands {
-  private static final int EVENT_BYTES = 300;
   private static final int FILLED_EVENTS = 3;
   private static final int NAME_BYTES = 18;
 
@@ -40,6 +39,7 @@ final class Commands {
 
   private final Map<String, String> flags = new HashMap<>();
   private final RaftlogClient client;
+  private final int eventBytes;
 
   private Commands(String[] arguments) {
     for (String argument : arguments) {
@@ -47,6 +47,7 @@ final class Commands {
       flags.put(parts[0], parts[parts.length - 1]);
     }
     client = RaftlogClient.create(flag("addresses"));
+    eventBytes = Integer.parseInt(flag("event-bytes"));
   }
 
   public static void main(String[] arguments) throws Exception {
@@ -126,7 +127,7 @@ final class Commands {
     }
     for (int version = 1; version <= count; version++) {
       String text = history.operations().get(version - 1).text();
-      if (text.length() != EVENT_BYTES || !text.startsWith(eventStart(subject.name, version))) {
+      if (text.length() != eventBytes || !text.startsWith(eventStart(subject.name, version))) {
         throw new IllegalStateException(
             "a load returned %s as event %d of %s".formatted(text, version, subject.name));
       }
@@ -138,9 +139,9 @@ final class Commands {
     return "{\"subject\":\"" + subject + "\",\"version\":" + version + ",\"id\":\"";
   }
 
-  private static String newEvent(Subject subject) {
+  private String newEvent(Subject subject) {
     String start = eventStart(subject.name, subject.version) + randomId() + randomId();
-    return start + " ".repeat(EVENT_BYTES - 2 - start.length()) + "\"}";
+    return start + " ".repeat(eventBytes - 2 - start.length()) + "\"}";
   }
 
   /** The secure generator of {@link UUID} would make the callers take turns. */

@@ -9,7 +9,6 @@ import time
 
 import raftlog
 
-EVENT_BYTES = 300
 FILLED_EVENTS = 3
 
 
@@ -25,16 +24,16 @@ def event_start(subject: str, version: int) -> bytes:
     return f'{{"subject":"{subject}","version":{version},"id":"'.encode()
 
 
-def new_event(subject: str, version: int) -> bytes:
-    return (event_start(subject, version) + random.randbytes(32).hex().encode()).ljust(EVENT_BYTES - 2) + b'"}'
+def new_event(subject: str, version: int, size: int) -> bytes:
+    return (event_start(subject, version) + random.randbytes(32).hex().encode()).ljust(size - 2) + b'"}'
 
 
-async def load(client: raftlog.AsyncClient, subject: str, least: int) -> raftlog.History:
+async def load(client: raftlog.AsyncClient, subject: str, least: int, size: int) -> raftlog.History:
     history = await client.read(subject)
     if len(history.operations) < least:
         raise ValueError(f"a load of {subject} ended at event {len(history.operations)} of {least}")
     for version, operation in enumerate(history.operations, 1):
-        if len(operation.data) != EVENT_BYTES or not operation.data.startswith(event_start(subject, version)):
+        if len(operation.data) != size or not operation.data.startswith(event_start(subject, version)):
             raise ValueError(f"a load returned {operation.data!r} as event {version} of {subject}")
     return history
 
@@ -49,10 +48,10 @@ async def calls_per_second(flags: argparse.Namespace) -> float:
         count = 0
         while time.monotonic() < end:
             subject = random.choice(owned)
-            history = await load(client, subject, versions[subject])
+            history = await load(client, subject, versions[subject], flags.event_bytes)
             if flags.workload == "commands":
                 versions[subject] = len(history.operations) + 1
-                event = new_event(subject, versions[subject])
+                event = new_event(subject, versions[subject], flags.event_bytes)
                 await client.append(event, subject=subject, unchanged_since=history.searched_through)
             if begin < time.monotonic() < end:
                 count += 1
@@ -69,6 +68,7 @@ if __name__ == "__main__":
     parser.add_argument("--workload", required=True, choices=["loads", "commands"])
     parser.add_argument("--subjects", required=True, type=int)
     parser.add_argument("--callers", required=True, type=int)
+    parser.add_argument("--event-bytes", required=True, type=int)
     parser.add_argument("--warm-up", required=True, type=seconds)
     parser.add_argument("--duration", required=True, type=seconds)
     print(json.dumps({"operations_per_second": asyncio.run(calls_per_second(parser.parse_args()))}))

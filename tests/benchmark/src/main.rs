@@ -69,6 +69,9 @@ enum BenchCommand {
     Outputs(outputs::StateMachineOutputBenchArgs),
     /// The time without commits after the leader is killed
     Failover(failover::FailoverBenchArgs),
+    /// Be the load generator of the subcommand commands for the Rust SDK
+    #[command(hide = true)]
+    GenerateCommands(commands::rust::RustGeneratorArgs),
     /// Serve a state machine that only answers, at `STATE_MACHINE_LISTEN`
     #[command(hide = true)]
     ServeStateMachine,
@@ -95,6 +98,7 @@ fn main() -> ExitCode {
         BenchCommand::Timeouts(flags) => until_interrupted(timeouts::run(&flags)),
         BenchCommand::Outputs(flags) => until_interrupted(outputs::run(&flags)),
         BenchCommand::Failover(flags) => until_interrupted(failover::run(&flags)),
+        BenchCommand::GenerateCommands(flags) => until_interrupted(commands::rust::run(flags)),
         BenchCommand::ServeStateMachine => return state_machine::run(PositionOnlyStateMachine::default()),
         BenchCommand::ServeEmitter => {
             return state_machine::run(InMemory::<outputs::EmittingStateMachine>::default());
@@ -150,6 +154,7 @@ mod tests {
             "speed --min-ratio 0.8",
             "commands --rows none",
             "commands --subjects 0",
+            "commands --event-bytes 299",
             "failover --members 2",
             "consumers --operations 999",
             "history --operations 999",

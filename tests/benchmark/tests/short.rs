@@ -176,11 +176,14 @@ async fn commands_are_measured_with_each_client() {
     let rows = [
         "raftlog, 100 subjects | loads/s with the baseline's SDK",
         "raftlog, 100 subjects | loads/s over HTTP",
+        "raftlog, 100 subjects | commands/s over HTTP",
+        "raftlog, 100 subjects | commands/s from Rust",
         "raftlog, 100 subjects | commands/s from Python",
         "raftlog, 100 subjects | commands/s from TypeScript",
         "raftlog, 1000 subjects | loads/s",
     ];
-    let chosen = "--systems raftlog --rows baseline-sdk-loads,http-loads,python-commands,typescript-commands,many-loads";
+    let chosen = "--systems raftlog --event-bytes 2000 --rows baseline-sdk-loads,http-loads,many-loads \
+        --rows http-commands,rust-commands,python-commands,typescript-commands";
     let command =
         format!("commands {chosen} --subjects 100 --baseline-sdks {sdks} --python {python} {SHORT}");
     expect_rows(&command, &rows).await;

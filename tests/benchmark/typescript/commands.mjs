@@ -4,7 +4,6 @@ import { createHash, randomInt, randomUUID } from "node:crypto";
 import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 
-const EVENT_BYTES = 300;
 const FILLED_EVENTS = 3;
 
 const { values } = parseArgs({ strict: false });
@@ -16,6 +15,8 @@ function flag(name) {
   return value;
 }
 
+const eventBytes = Number(flag("event-bytes"));
+
 /** @type {(microseconds: string) => number} */
 const milliseconds = (microseconds) => Number(microseconds.replace(/us$/, "")) / 1e3;
 
@@ -26,7 +27,7 @@ const subjectName = (number) => `orders/${createHash("sha256").update(String(num
 const eventStart = (subject, version) => `{"subject":"${subject}","version":${version},"id":"`;
 
 /** @type {(subject: string, version: number) => string} */
-const newEvent = (subject, version) => `${(eventStart(subject, version) + randomUUID() + randomUUID()).padEnd(EVENT_BYTES - 2)}"}`;
+const newEvent = (subject, version) => `${(eventStart(subject, version) + randomUUID() + randomUUID()).padEnd(eventBytes - 2)}"}`;
 
 /** @type {typeof import("../../../sdk/typescript/src/index.js")} */
 const { Client } = await import(pathToFileURL(flag("sdk")).href);
@@ -39,7 +40,7 @@ async function load(subject, least) {
   const history = await client.read({ subjects: [subject] });
   if (history.operations.length < least) throw new Error(`a load of ${subject} ended at event ${history.operations.length} of ${least}`);
   for (const [at, { text }] of history.operations.entries()) {
-    if (text.length !== EVENT_BYTES || !text.startsWith(eventStart(subject, at + 1))) {
+    if (text.length !== eventBytes || !text.startsWith(eventStart(subject, at + 1))) {
       throw new Error(`a load returned ${JSON.stringify(text)} as event ${at + 1} of ${subject}`);
     }
   }

@@ -15,13 +15,13 @@ import (
 const (
 	// The number of events that each subject has before the first command.
 	filledEvents = 3
-	// The number of events in a batch of a fill.
-	batchEvents = 1000
+	// The size of a batch of a fill.
+	batchBytes = 1000 * eventBytesMin
 	// The long subject is loaded this often.
 	longLoads = 5
 )
 
-// runWorkload does one step of `benchmark commands`. The generators for Python and TypeScript follow loads and commands.
+// runWorkload does one step of `benchmark commands`. The generators for other languages follow loads and commands.
 func runWorkload(members []string) (result, error) {
 	connect, isKnown := eventStores[*client]
 	if !isKnown {
@@ -62,7 +62,7 @@ func runWorkload(members []string) (result, error) {
 }
 
 func measureCalls(call writer) (result, error) {
-	return measure(call, eventRandomBytes, *callers, *warmUp, *duration)
+	return measure(call, eventRandomBytes(), *callers, *warmUp, *duration)
 }
 
 // fillSubjects also checks that the store enforces conditions.
@@ -70,7 +70,7 @@ func fillSubjects(ctx context.Context, store eventStore, names []string) error {
 	if err := store.fill(ctx, eventBatches(names, filledEvents)); err != nil {
 		return fmt.Errorf("cannot fill the store: %w", err)
 	}
-	err := store.appendIf(ctx, newEvent(names[0], 1, make([]byte, eventRandomBytes)), 0)
+	err := store.appendIf(ctx, newEvent(names[0], 1, make([]byte, eventRandomBytes())), 0)
 	if !errors.Is(err, errSubjectChanged) {
 		return fmt.Errorf("an append with a false condition was not rejected as such: %v", err)
 	}

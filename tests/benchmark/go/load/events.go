@@ -11,13 +11,16 @@ import (
 )
 
 const (
-	eventBytes       = 300
-	eventRandomBytes = 32
-	longSubject      = "orders/long"
-	// eventText follows the random part of an event, and is cut to fit.
-	eventText = `","type":"item-added","currency":"EUR","warehouse":"north","note":"Please leave the parcel with the neighbours ` +
-		`on the second floor if nobody is at home, and send a message when it has arrived there.`
+	eventBytesMin = 300
+	longSubject   = "orders/long"
+	// eventFields follows the random part of an event.
+	eventFields = `","type":"item-added","currency":"EUR","warehouse":"north","note":"`
+	// eventNote is repeated and cut to fill the rest.
+	eventNote = "Please leave the parcel with the neighbours on the second floor if nobody is at home, and send a message when it has arrived there. "
 )
+
+// eventRandomBytes makes about a fifth of an event random digits.
+func eventRandomBytes() int { return 32 * *eventBytes / eventBytesMin }
 
 // A subjectEvent is a JSON object that begins with its subject and its version, which counts the events of the subject from 1.
 type subjectEvent struct {
@@ -50,17 +53,20 @@ func appendEventStart(data []byte, subject string, version int) []byte {
 
 func newEvent(subject string, version int, random []byte) subjectEvent {
 	const end = `"}`
-	data := appendEventStart(make([]byte, 0, eventBytes), subject, version)
+	data := appendEventStart(make([]byte, 0, *eventBytes), subject, version)
 	data = hex.AppendEncode(data, random)
-	data = append(data, eventText[:eventBytes-len(end)-len(data)]...)
+	data = append(data, eventFields...)
+	for rest := *eventBytes - len(end) - len(data); rest > 0; rest -= len(eventNote) {
+		data = append(data, eventNote[:min(rest, len(eventNote))]...)
+	}
 	return subjectEvent{subject: subject, version: version, data: append(data, end...)}
 }
 
 // apply fails unless the data are the next event of the subject.
 func (l *loadedSubject) apply(subject string, data []byte) error {
 	l.version++
-	var start [eventBytes]byte
-	if len(data) != eventBytes || !bytes.HasPrefix(data, appendEventStart(start[:0], subject, l.version)) {
+	var start [eventBytesMin]byte
+	if len(data) != *eventBytes || !bytes.HasPrefix(data, appendEventStart(start[:0], subject, l.version)) {
 		return fmt.Errorf("a load returned %.100q as event %d of %s", data, l.version, subject)
 	}
 	return nil
@@ -70,8 +76,9 @@ func (l *loadedSubject) apply(subject string, data []byte) error {
 func eventBatches(names []string, versions int) iter.Seq[[]subjectEvent] {
 	return func(yield func([]subjectEvent) bool) {
 		source := rand.NewChaCha8([32]byte{})
-		random := make([]byte, eventRandomBytes)
+		random := make([]byte, eventRandomBytes())
 		count := len(names) * versions
+		batchEvents := max(1, batchBytes / *eventBytes)
 		for first := 0; first < count; first += batchEvents {
 			var batch []subjectEvent
 			for number := first; number < min(first+batchEvents, count); number++ {

@@ -49,6 +49,7 @@ var (
 	leaseOperations = flag.Int("lease-operations", 64, "maximum number of operations in a lease of raftlog-consumer")
 	prefix          = flag.String("prefix", "", "the filter of raftlog-consumer")
 	workload        = flag.String("workload", "", "for a store: fill, warm-caches, loads, commands, new-subjects, fill-long or long-load")
+	eventBytes      = flag.Int("event-bytes", eventBytesMin, "for a store: bytes of an event")
 	connections     = flag.Int("connections", 32, "size of the pool of postgres")
 	file            = flag.String("file", "", "the messages of nats-store: in each line a subject, a space and the data")
 )

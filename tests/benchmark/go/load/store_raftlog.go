@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -54,7 +55,7 @@ func (s sdkStore) appendIf(ctx context.Context, event subjectEvent, position uin
 	return err
 }
 
-// An httpStore loads over HTTP/1.1, with an open connection for each caller. It leaves appends to the SDK.
+// An httpStore uses HTTP/1.1, with an open connection for each caller. It leaves the fill to the SDK.
 type httpStore struct {
 	eventStore
 	client *http.Client
@@ -94,4 +95,23 @@ func (s httpStore) load(ctx context.Context, subject string) (loaded loadedSubje
 		return loaded, nil
 	}
 	return loaded, err
+}
+
+func (s httpStore) appendIf(ctx context.Context, event subjectEvent, position uint64) error {
+	query := url.Values{"subject": {event.subject}, "unchanged_since": {strconv.FormatUint(position, 10)}}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.leader+"/v1/operations?"+query.Encode(), bytes.NewReader(event.data))
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Content-Type", "application/octet-stream")
+	response, err := s.client.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("an append to %s got %s: %q", event.subject, response.Status, body)
+	}
+	return err
 }

@@ -16,6 +16,8 @@ use crate::{go, server::flag, tool};
 pub(super) enum GeneratorClient {
     /// The value is the generator's `--client`.
     Go(&'static str),
+    /// Has the SDK of this build, also for a baseline.
+    Rust,
     Python,
     Typescript,
     Java,
@@ -25,6 +27,7 @@ pub(super) struct SdkGenerators {
     /// The directory `sdk` of a checkout.
     sources: PathBuf,
     python: PathBuf,
+    this_program: PathBuf,
     built: TempDir,
 }
 
@@ -35,6 +38,7 @@ impl SdkGenerators {
             sources: fs::canonicalize(sources)
                 .with_context(|| format!("cannot open {}", sources.display()))?,
             python: python.to_owned(),
+            this_program: std::env::current_exe()?,
             built: tempfile::tempdir()?,
         };
         go::build_with_sdk(&generators.sources.join("go"), &generators.go_binary()).await?;
@@ -64,6 +68,11 @@ impl SdkGenerators {
             GeneratorClient::Go(name) => {
                 let mut command = Command::new(self.go_binary());
                 command.arg(flag("client", name));
+                command
+            }
+            GeneratorClient::Rust => {
+                let mut command = Command::new(&self.this_program);
+                command.arg("generate-commands");
                 command
             }
             GeneratorClient::Python => {

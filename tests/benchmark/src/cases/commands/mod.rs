@@ -6,6 +6,7 @@
 mod clients;
 mod closed;
 mod rows;
+pub(crate) mod rust;
 mod store;
 
 use std::{
@@ -44,9 +45,12 @@ pub(crate) struct EventSourcingBenchArgs {
         default_value = "raftlog,postgres,nats"
     )]
     systems: Vec<ComparedSystem>,
-    /// Number of subjects, each with three events of 300 bytes
+    /// Number of subjects, each with three events
     #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
     subjects: u32,
+    /// Size of each event
+    #[arg(long, value_name = "BYTES", default_value_t = 300, value_parser = value_parser!(u32).range(300..=100_000))]
+    event_bytes: u32,
     /// Number of events of the long subject
     #[arg(long, value_name = "N", default_value_t = 50_000, value_parser = value_parser!(u32).range(2..=1_000_000))]
     long_events: u32,
@@ -135,6 +139,7 @@ impl EventSourcingBenchArgs {
         callers: u16,
     ) -> Vec<OsString> {
         let mut flags = vec![flag("subjects", self.subjects_of(case)), flag("callers", callers)];
+        flags.push(flag("event-bytes", self.event_bytes));
         flags.extend(self.times.for_go());
         if matches!(client, GeneratorClient::Go(_)) {
             flags.push(flag("operations", self.long_events));

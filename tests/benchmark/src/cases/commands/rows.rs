@@ -17,6 +17,8 @@ pub(super) enum CommandBenchRow {
     BaselineSdkLoads,
     /// Loads over HTTP, from Go
     HttpLoads,
+    /// Loads with the Rust SDK
+    RustLoads,
     /// Loads with the Python SDK
     PythonLoads,
     /// Loads with the TypeScript SDK; needs npm ci in sdk/typescript
@@ -31,6 +33,10 @@ pub(super) enum CommandBenchRow {
     JavaCommands,
     /// Commands with the Python SDK
     PythonCommands,
+    /// Commands over HTTP, from Go
+    HttpCommands,
+    /// Commands with the Rust SDK
+    RustCommands,
     /// Commands on random subjects: a load, and an append on the condition that the subject is unchanged
     Commands,
     /// Appends on the condition that the subject is new
@@ -67,6 +73,7 @@ impl CommandBenchRow {
             Self::OneLoad => "µs for one load",
             Self::BaselineSdkLoads => "loads/s with the baseline's SDK",
             Self::HttpLoads => "loads/s over HTTP",
+            Self::RustLoads => "loads/s from Rust",
             Self::PythonLoads => "loads/s from Python",
             Self::TypescriptLoads => "loads/s from TypeScript",
             Self::JavaLoads => "loads/s from Java",
@@ -74,6 +81,8 @@ impl CommandBenchRow {
             Self::TypescriptCommands => "commands/s from TypeScript",
             Self::JavaCommands => "commands/s from Java",
             Self::PythonCommands => "commands/s from Python",
+            Self::HttpCommands => "commands/s over HTTP",
+            Self::RustCommands => "commands/s from Rust",
             Self::Commands | Self::ManyCommands => "commands/s",
             Self::NewSubjects => "new subjects/s",
             Self::LongLoad => "µs to load the long subject",
@@ -88,6 +97,7 @@ impl CommandBenchRow {
             | Self::OneLoad
             | Self::BaselineSdkLoads
             | Self::HttpLoads
+            | Self::RustLoads
             | Self::PythonLoads
             | Self::TypescriptLoads
             | Self::JavaLoads
@@ -96,6 +106,8 @@ impl CommandBenchRow {
             | Self::TypescriptCommands
             | Self::JavaCommands
             | Self::PythonCommands
+            | Self::HttpCommands
+            | Self::RustCommands
             | Self::Commands
             | Self::ManyCommands => "commands",
             Self::NewSubjects => "new-subjects",
@@ -107,7 +119,8 @@ impl CommandBenchRow {
     pub(super) fn special_client(self) -> Option<GeneratorClient> {
         match self {
             Self::BaselineSdkLoads => Some(GeneratorClient::Go("raftlog")),
-            Self::HttpLoads => Some(GeneratorClient::Go("raftlog-http")),
+            Self::HttpLoads | Self::HttpCommands => Some(GeneratorClient::Go("raftlog-http")),
+            Self::RustLoads | Self::RustCommands => Some(GeneratorClient::Rust),
             Self::PythonLoads | Self::PythonCommands => Some(GeneratorClient::Python),
             Self::TypescriptLoads | Self::TypescriptCommands => Some(GeneratorClient::Typescript),
             Self::JavaLoads | Self::JavaCommands => Some(GeneratorClient::Java),
