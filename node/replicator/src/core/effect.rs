@@ -229,7 +229,9 @@ pub struct OutgoingExecutorSnapshot {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ReadIndexError {
     /// The node is not connected, or knows no leader.
-    #[error("there is no leader to confirm the commit index: try again later, or read with allow_stale")]
+    #[error(
+        "there is no leader to confirm the commit index: try again later, or read with allow_stale (stale=true, --stale)"
+    )]
     NoLeader,
     /// Too many reads are waiting.
     #[error(transparent)]

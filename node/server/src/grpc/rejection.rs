@@ -218,7 +218,7 @@ pub(crate) fn query(rejection: StateMachineQueryError) -> Status {
         StateMachineQueryError::NoLeader { leader: None } => error::status(
             Code::Unavailable,
             reason::NO_LEADER,
-            "no leader is known that could confirm the read; try again later, or set allow_stale",
+            "no leader is known that could confirm the read; try again later, or set allow_stale (stale=true, --stale)",
         ),
         StateMachineQueryError::NoLeader { leader: Some(leader) } => error::status(
             Code::Unavailable,
@@ -236,13 +236,13 @@ pub(crate) fn query(rejection: StateMachineQueryError) -> Status {
         ),
         StateMachineQueryError::NotReadInTime => late(
             reason::NO_LEADER,
-            "the leader did not confirm the read in time; try again later, or set allow_stale".to_owned(),
+            "the leader did not confirm the read in time; try again later, or set allow_stale (stale=true, --stale)".to_owned(),
         ),
         StateMachineQueryError::NotExecutedInTime { index, executed } => {
             let executed = executed.map_or("unknown".to_owned(), |executed| executed.to_string());
             let message = format!(
                 "this node's replicator did not execute operation {index} in time (last executed: {executed}); query another node, or set \
-                 allow_stale"
+                 allow_stale (stale=true, --stale)"
             );
             late(reason::NOT_EXECUTED, message)
         }
