@@ -93,7 +93,8 @@ impl ChunkBuilder {
         self.last() == self.before
     }
 
-    pub(crate) fn layout(&self) -> ChunkLayout {
+    /// The layout with which it was begun.
+    pub fn layout(&self) -> ChunkLayout {
         match self.span {
             Some(_) => ChunkLayout::ShortBlocks,
             None => ChunkLayout::LongBlocks,

@@ -197,6 +197,10 @@ impl ReplicatorLog {
                 self.continue_chunk(Box::new(ChunkBuilder::after(sealed.last, self.layout)));
             }
             ChunkSealingState::NotBegun => self.sealing_debt = 0,
+            // After a start, sealing begins before the node has told the feature level.
+            ChunkSealingState::Open(builder) if builder.layout() != self.layout => {
+                self.continue_chunk(Box::new(ChunkBuilder::after(builder.before(), self.layout)));
+            }
             ChunkSealingState::Open(builder) => self.continue_chunk(builder),
             unchanged => self.sealing = unchanged,
         }

@@ -56,6 +56,11 @@ async fn neither_a_dictionary_nor_an_open_file_keeps_erased_data() {
             .collect();
         append(&cluster, events::request([events::submission(&events, &[])])).await;
     }
+    // A replicator begins a chunk with these events before its node tells it the feature level.
+    assert_eq!(load(&cluster, "orders/1599").await, [order(1599, "kept")]);
+    assert!(cluster.replicator(1).terminate().await.success());
+    cluster.replicator(1).start();
+    cluster.wait_until_ready().await;
     // The pass of an erasure seals all events before it.
     append_secret(&cluster).await;
     erase(&cluster, &[]).await;
