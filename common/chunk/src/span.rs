@@ -64,11 +64,17 @@ impl OperationSpan {
         let samples: Vec<_> = blocks.step_by(BLOCKS_PER_SAMPLE).map(encode).collect();
         let trial = BlockLengthTrial::of(&small);
         let bytes_max = trial.long_bytes * (SPAN_BYTES / (TRIALS * BLOCK_BYTES)) / DICTIONARY_DIVISOR;
-        let mut first = BlockCompressor::trained(&samples, bytes_max.min(SMALL_DICTIONARY_BYTES))?;
-        if bytes_max <= SMALL_DICTIONARY_BYTES || trial.allows(SHORT_ENOUGH_BYTES, &mut first) {
-            return Some(first);
+        let mut compressor = BlockCompressor::trained(&samples, bytes_max.min(SMALL_DICTIONARY_BYTES))?;
+        if trial.allows(SHORT_ENOUGH_BYTES, &mut compressor) {
+            return Some(compressor);
         }
-        BlockCompressor::trained(&samples, bytes_max)
+        if bytes_max > SMALL_DICTIONARY_BYTES {
+            compressor = BlockCompressor::trained(&samples, bytes_max)?;
+        }
+        // Some data take more space with a dictionary, even in long blocks.
+        trial
+            .allows(BLOCK_BYTES / 2, &mut compressor)
+            .then_some(compressor)
     }
 
     /// A length of blocks that makes these operations take little more space than long blocks would. It is that of the previous span if
