@@ -1,11 +1,12 @@
 //! Loads read chunks through open files and dictionaries, which must not outlast an erasure.
 
 use std::fs;
+use std::ops::Range;
 
 use processes::cluster::TestCluster;
 use processes::secrets::files_with;
 use processes::wait::eventually;
-use processes::{api, events};
+use processes::{api, events, http};
 use raftlog_proto::v1::ReadRequest;
 
 use super::{SECRET, SUBJECT, append, append_secret, assert_no_secret, erasable, erase, wait_until_done};
@@ -17,6 +18,21 @@ fn order(number: u64, note: &str) -> String {
         r#"{{"id":"{id:016x}","note":"{note}","padding":"{:>900}"}}"#,
         id % 1_000
     )
+}
+
+fn kept_order(number: u64) -> (String, String) {
+    (format!("orders/{number}"), order(number, "kept"))
+}
+
+async fn append_events(cluster: &TestCluster, numbers: Range<u64>, event: fn(u64) -> (String, String)) {
+    let events: Vec<_> = numbers.map(event).collect();
+    for batch in events.chunks(200) {
+        let batch: Vec<_> = batch
+            .iter()
+            .map(|(subject, data)| (&**subject, &**data))
+            .collect();
+        append(cluster, events::request([events::submission(&batch, &[])])).await;
+    }
 }
 
 async fn load(cluster: &TestCluster, subject: &str) -> Vec<String> {
@@ -43,24 +59,11 @@ fn open_chunks(cluster: &mut TestCluster) -> Vec<String> {
 async fn neither_a_dictionary_nor_an_open_file_keeps_erased_data() {
     let mut cluster = TestCluster::start(erasable(1)).await;
     // Every fifth event has the secret, so the dictionary learns it.
-    for batch in 0..8 {
-        let events: Vec<_> = (batch * 200..(batch + 1) * 200)
-            .map(|number| match number % 5 {
-                0 if number < 1_000 => ("customers/8".to_owned(), order(number, SECRET)),
-                _ => (format!("orders/{number}"), order(number, "kept")),
-            })
-            .collect();
-        let events: Vec<_> = events
-            .iter()
-            .map(|(subject, data)| (&**subject, &**data))
-            .collect();
-        append(&cluster, events::request([events::submission(&events, &[])])).await;
-    }
-    // A replicator begins a chunk with these events before its node tells it the feature level.
-    assert_eq!(load(&cluster, "orders/1599").await, [order(1599, "kept")]);
-    assert!(cluster.replicator(1).terminate().await.success());
-    cluster.replicator(1).start();
-    cluster.wait_until_ready().await;
+    append_events(&cluster, 0..1_600, |number| match number % 5 {
+        0 if number < 1_000 => ("customers/8".to_owned(), order(number, SECRET)),
+        _ => kept_order(number),
+    })
+    .await;
     // The pass of an erasure seals all events before it.
     append_secret(&cluster).await;
     erase(&cluster, &[]).await;
@@ -99,4 +102,30 @@ async fn neither_a_dictionary_nor_an_open_file_keeps_erased_data() {
     .await;
     cluster.wait_until_ready().await;
     assert_eq!(load(&cluster, "orders/996").await, [order(996, "kept")]);
+}
+
+#[test_support::test]
+async fn the_first_chunk_after_a_restart_has_short_blocks() {
+    let mut cluster = TestCluster::start(erasable(1)).await;
+    append_events(&cluster, 0..200, kept_order).await;
+    assert_eq!(load(&cluster, "orders/199").await, [order(199, "kept")]);
+    // The replicator begins a chunk before its node tells it the feature level.
+    assert!(cluster.node(1).terminate().await.success());
+    assert!(cluster.replicator(1).terminate().await.success());
+    cluster.replicator(1).start();
+    let port = cluster.replicator_http_port(1);
+    eventually("the replicator", async || http::get(port, "/readyz").await).await;
+    cluster.node(1).start();
+    cluster.wait_until_ready().await;
+
+    // The chunk ends with the first segment.
+    append_events(&cluster, 200..12_000, kept_order).await;
+    let first = eventually("a chunk", async || {
+        let bytes = chunks(&mut cluster, 1)
+            .first()
+            .and_then(|file| fs::read(file).ok());
+        bytes.filter(|bytes| !bytes.is_empty()).ok_or("none".to_owned())
+    })
+    .await;
+    assert!(first.starts_with(b"rlchunk3"));
 }
