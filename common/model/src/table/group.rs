@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use immutable_chunkmap::map::Map;
@@ -11,15 +12,20 @@ use super::value_bytes;
 use crate::codec::put_bytes;
 
 /// A page has about one to two times this size, unless it is the last or its values are larger. A change of a value copies its page.
-const PAGE_BYTES: usize = 1_024;
+/// glibc takes much longer to allocate more than 1 KiB.
+const PAGE_BYTES: usize = 480;
 /// The number of pages in a node of the tree.
 const PAGES_PER_NODE: usize = 16;
+
+type SharedBytes = Arc<[u8]>;
+type Pages = Map<SharedBytes, SharedBytes, PAGES_PER_NODE>;
 
 /// The values of a group by their keys. Keys and values are shorter than 64 KiB. A clone takes constant time.
 #[derive(Clone, Default)]
 pub struct TableGroup {
-    /// The pages by their last keys. A page has keys and values in turn, each after its length as `u16`.
-    pages: Map<Bytes, Bytes, PAGES_PER_NODE>,
+    /// The pages by their ends. An end is at least the page's last key, and below the keys of the next. A page has keys and values in turn,
+    /// each after its length as `u16`.
+    pages: Pages,
     /// The sum of [`value_bytes`].
     bytes: usize,
 }
@@ -58,8 +64,8 @@ impl TableGroup {
 
     /// Like [`Self::entries`], from the key `first` on.
     pub fn entries_from<'a>(&'a self, first: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        let first = Bytes::copy_from_slice(first);
-        let pages = self.pages.range::<Bytes, _>(first.clone()..);
+        let first = SharedBytes::from(first);
+        let pages = self.pages.range::<SharedBytes, _>(Arc::clone(&first)..);
         pages
             .flat_map(|(_, page)| entries_of(page))
             .skip_while(move |(key, _)| *key < &first[..])
@@ -72,12 +78,15 @@ impl TableGroup {
     ) -> BTreeMap<Bytes, Option<Bytes>> {
         let mut earlier = Vec::with_capacity(values.len());
         let mut changes = values.iter().peekable();
+        let mut merged = Vec::new();
         while let Some(&(first, _)) = changes.peek() {
-            let (page, end) = self.take_page(first);
-            let mut kept = entries_of(&page).peekable();
-            let mut merged = Vec::with_capacity(2 * PAGE_BYTES);
+            let own = page_from(&self.pages, first);
+            // The last page also takes the keys after its end.
+            let page = own.or_else(|| (&self.pages).into_iter().next_back());
+            let mut kept = entries_of(page.map_or(&[], |(_, page)| page)).peekable();
+            merged.clear();
             while let Some((key, value)) =
-                changes.next_if(|(key, _)| end.as_ref().is_none_or(|end| *key <= end))
+                changes.next_if(|(key, _)| own.is_none_or(|(end, _)| key[..] <= end[..]))
             {
                 while let Some(entry) = kept.next_if(|(other, _)| *other < &key[..]) {
                     put_entry(entry, &mut merged);
@@ -95,32 +104,27 @@ impl TableGroup {
             for entry in kept {
                 put_entry(entry, &mut merged);
             }
-            if merged.len() < PAGE_BYTES / 2
-                && let Some(next) = self.page_from(first)
-            {
-                merged.extend_from_slice(&self.pages.remove_cow(&next).unwrap_or_default());
+            let keeps_its_place = own.is_some() && (PAGE_BYTES / 2..2 * PAGE_BYTES).contains(&merged.len());
+            match page.map(|(end, _)| Arc::clone(end)) {
+                Some(end) if keeps_its_place => {
+                    *self.pages.get_mut_cow(&end).expect("it was just read") = merged[..].into();
+                }
+                Some(end) => self.replace_page(&end, &mut merged),
+                None => self.insert_pages(&merged),
             }
-            self.insert_pages(&merged);
         }
         earlier.into_iter().collect()
     }
 
-    /// The last key of the first page that does not end before `key`.
-    fn page_from(&self, key: &[u8]) -> Option<Bytes> {
-        let mut pages = self
-            .pages
-            .range::<[u8], _>((Bound::Included(key), Bound::Unbounded));
-        pages.next().map(|(last, _)| last.clone())
-    }
-
-    /// Removes the page into which a key belongs. Also returns its last key, unless `key` comes after all pages.
-    fn take_page(&mut self, key: &[u8]) -> (Bytes, Option<Bytes>) {
-        let end = self.page_from(key);
-        let last = end
-            .clone()
-            .or_else(|| Some((&self.pages).into_iter().next_back()?.0.clone()));
-        let page = last.and_then(|last| self.pages.remove_cow(&last));
-        (page.unwrap_or_default(), end)
+    /// Replaces a page by as many as these entries need. If they are few, they join the next page.
+    fn replace_page(&mut self, end: &SharedBytes, entries: &mut Vec<u8>) {
+        self.pages.remove_cow(end);
+        if entries.len() < PAGE_BYTES / 2
+            && let Some(next) = page_from(&self.pages, end).map(|(next, _)| Arc::clone(next))
+        {
+            entries.extend_from_slice(&self.pages.remove_cow(&next).unwrap_or_default());
+        }
+        self.insert_pages(entries);
     }
 
     /// Divides consecutive entries into pages.
@@ -129,14 +133,17 @@ impl TableGroup {
         while let Some((key, _)) = take_entry(&mut rest) {
             let length = entries.len() - rest.len();
             if rest.is_empty() || length.min(rest.len()) >= PAGE_BYTES {
-                self.pages.insert_cow(
-                    Bytes::copy_from_slice(key),
-                    Bytes::copy_from_slice(&entries[..length]),
-                );
+                self.pages.insert_cow(key.into(), entries[..length].into());
                 entries = rest;
             }
         }
     }
+}
+
+/// The end and the entries of the first page that does not end before `key`.
+fn page_from<'a>(pages: &'a Pages, key: &'a [u8]) -> Option<(&'a SharedBytes, &'a SharedBytes)> {
+    let later = (Bound::Included(key), Bound::Unbounded);
+    pages.range::<[u8], _>(later).next()
 }
 
 fn put_entry((key, value): (&[u8], &[u8]), page: &mut Vec<u8>) {
