@@ -56,17 +56,13 @@ impl<'a> StoredConsumerView<'a> {
 
     /// Returns that state without the dormant queues, which track their own changes.
     pub(crate) fn to_stored(&self) -> StoredConsumer {
-        let failed = self
-            .backlog
-            .queues
-            .all()
-            .map(|(_, queue)| queue)
-            .filter(|queue| queue.has_stored_failure());
-        let mut failed: Vec<_> = failed.map(|queue| queue.next).collect();
+        let queues: Vec<_> = self.backlog.queues.all().collect();
+        let failed = queues.iter().filter(|(_, queue)| queue.has_stored_failure());
+        let mut failed: Vec<_> = failed.map(|(_, queue)| queue.next).collect();
         failed.sort_unstable();
         let first_unexplained = failed.get(STORED_ERRORS_MAX);
-        let mut rows = Vec::new();
-        for (subject, queue) in self.backlog.queues.all() {
+        let mut rows = Vec::with_capacity(queues.len());
+        for (subject, queue) in queues {
             // A queue stays open while it is leased, or held until a command is committed, even if all its operations are done.
             if queue.next > queue.last {
                 continue;

@@ -235,12 +235,14 @@ impl DormantQueueTable {
     }
 
     /// The rows that the next round has to remove or to store. Removals come first, so that the table does not grow beyond the pool.
+    /// Both are in the order of their subjects, so that a checkpoint changes few pages of the table.
     pub(super) fn changes(&self) -> impl Iterator<Item = (&str, Option<StoredQueueRow>)> {
         let removed = self
             .outdated
             .keys()
             .filter(|subject| self.slot_of(subject).is_none());
         let changed = self.changed.iter().map(|slot| &self.rows[slot.get()]);
+        let changed = changed.sorted_by_cached_key(|row| row.subject());
         removed
             .map(|subject| (&**subject, None))
             .chain(changed.map(|row| (row.subject(), Some(row.to_stored()))))
