@@ -15,8 +15,10 @@ use crate::log_budget::SnapshotInterval;
 const PER_SNAPSHOT: u64 = 32;
 /// Maximum number of copies in memory. No more are made until the replicator has executed the operations before them.
 const KEPT_MAX: usize = 4;
-/// Sessions or a table that take more memory are copied only once, just before a snapshot is due: each copy delays commits.
+/// Sessions that take more memory are copied only once, just before a snapshot is due: each copy delays commits.
 const CHEAP_BYTES_MAX: usize = 512 << 10;
+/// After a change of the table, a copy is due with this much log, because checkpoints are slow to apply again.
+const CHECKPOINTS_BYTES_MAX: u64 = 2 << 20;
 /// With more idempotency keys, there are no copies. They would double tens of megabytes.
 const KEYS_MAX: usize = 8_192;
 
@@ -36,14 +38,15 @@ impl RecentReplicatedStates {
         let SnapshotBuilderContext {
             log,
             log_size,
+            committed,
             executed,
             ..
         } = health;
-        // The replicator chooses no operation before those that it has executed.
+        // The replicator chooses no operation before those that it has executed. A snapshot ends with no uncommitted entry.
         while self
             .0
             .get(1)
-            .is_some_and(|(_, next)| Some(next.operation_index) <= executed)
+            .is_some_and(|(at, next)| Some(next.operation_index) <= executed && at.index <= committed)
         {
             self.0.pop_front();
         }
@@ -62,15 +65,20 @@ impl RecentReplicatedStates {
             count > interval.entries / PER_SNAPSHOT * parts
                 || log_size.between(after, through) > interval.bytes / PER_SNAPSHOT * parts
         };
-        let is_cheap = state.sessions.len() as u64 <= entries
-            && state.sessions.bytes() + state.table.bytes() <= CHEAP_BYTES_MAX;
+        let is_cheap = state.sessions.len() as u64 <= entries && state.sessions.bytes() <= CHEAP_BYTES_MAX;
         let near_bytes_min = bytes_min.min(interval.bytes) / PER_SNAPSHOT * (PER_SNAPSHOT - 1);
         let is_near_snapshot = |at| {
             exceed(applied_through, at, PER_SNAPSHOT - 1)
                 && log_size.between(applied_through, at) >= near_bytes_min
         };
-        let is_due = exceed(previous, last.index, 1)
-            && (is_cheap || is_near_snapshot(last.index) && !is_near_snapshot(previous));
+        let has_checkpoints = self.0.back().map_or(0, |(_, copy)| copy.table_revision)
+            != state.table_revision
+            && log_size.between(previous, last.index) > CHECKPOINTS_BYTES_MAX;
+        let is_due = if is_cheap {
+            exceed(previous, last.index, 1) || has_checkpoints
+        } else {
+            exceed(previous, last.index, 1) && is_near_snapshot(last.index) && !is_near_snapshot(previous)
+        };
         if is_due && state.keys.len() <= KEYS_MAX && self.0.len() < KEPT_MAX {
             self.0.push_back((last, state.clone()));
         }
@@ -91,8 +99,11 @@ impl RecentReplicatedStates {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use raftlog_application::entry::{Payload, PlainOperation};
+    use raftlog_model::feature::FeatureLevel;
     use raftlog_model::ids::{OperationIndex, Term};
+    use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTableDelta};
 
     use super::*;
     use crate::log_size::LogSizeEstimator;
@@ -105,31 +116,66 @@ mod tests {
         term: Term,
         executed: u64,
     ) {
-        let interval = SnapshotInterval {
-            entries: 9 * PER_SNAPSHOT,
-            bytes: u64::MAX,
-            size_multiple: 0,
-        };
         for index in (log.last().index + 1).through(LogIndex(through)) {
             let operation = Payload::Operation(PlainOperation {
                 data: "op".into(),
                 session: None,
             });
             log.push(log.replicated_state().next_entry(index, term, operation));
-            let health = SnapshotBuilderContext {
-                moves_history: false,
-                log,
-                log_size: &LogSizeEstimator::new(LogIndex(0), 1),
-                committed: LogIndex(0),
-                executed: Some(OperationIndex(executed)),
-                only_requested: false,
-                lacks_state: false,
-                is_for_expiry: false,
-                is_needed: false,
-                entry_to_erase: None,
-            };
-            copies.update(health, interval, 0, LogIndex(0));
+            update(copies, log, &LogSizeEstimator::new(LogIndex(0), 1), executed);
         }
+    }
+
+    fn update(
+        copies: &mut RecentReplicatedStates,
+        log: &ReplicaLog,
+        log_size: &LogSizeEstimator,
+        executed: u64,
+    ) {
+        let interval = SnapshotInterval {
+            entries: 9 * PER_SNAPSHOT,
+            bytes: u64::MAX,
+            size_multiple: 0,
+        };
+        let health = SnapshotBuilderContext {
+            moves_history: false,
+            log,
+            log_size,
+            committed: LogIndex(executed),
+            executed: Some(OperationIndex(executed)),
+            only_requested: false,
+            lacks_state: false,
+            is_for_expiry: false,
+            is_needed: false,
+            entry_to_erase: None,
+        };
+        copies.update(health, interval, 0, LogIndex(0));
+    }
+
+    #[test]
+    fn checkpoints_of_a_large_table_need_not_be_applied_again() {
+        let mut copies = RecentReplicatedStates::default();
+        let state = ReplicatedState {
+            feature_level: FeatureLevel::QUEUE_POOL,
+            ..ReplicatedState::default()
+        };
+        let mut log = ReplicaLog::new(state, 0);
+        let mut log_size = LogSizeEstimator::new(LogIndex(0), 1);
+        for index in (1..=12).map(LogIndex) {
+            let key = |number: u8| Bytes::from(format!("q{index}/{number}"));
+            let rows = (0..10).map(|number| (key(number), Some(Bytes::from(vec![0; 60_000]))));
+            let changes = ReplicatedKvTableDelta(vec![KvTableGroupChange {
+                name: "jobs".into(),
+                clears: false,
+                values: rows.collect(),
+            }]);
+            let checkpoint = Payload::ConsumerCheckpoint(changes.into());
+            let entry = log.replicated_state().next_entry(index, Term(1), checkpoint);
+            log_size.push(&entry);
+            log.push(entry);
+            update(&mut copies, &log, &log_size, index.0 - 1);
+        }
+        assert!(copies.0.iter().map(|(at, _)| at.index.0).eq([8, 12]));
     }
 
     #[test]
