@@ -244,7 +244,7 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
     assert_eq!(metric(&program, "watch_lag_operations{quantile=\"1\"}"), 0);
     // Operations in transit come first, and then the error.
     let mut given = 0;
-    let ended = loop {
+    let mut ended = loop {
         match message(&mut stalled).await {
             Ok(message) => {
                 for operation in message.operations {
@@ -256,6 +256,11 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
         }
     };
     assert!(given < seen / 2, "{given} of {seen}");
+    // If the other watches have needed the memory of a half-sent message, its rest is gone, and only the next call tells the cause.
+    if ended.code() == Code::Internal {
+        assert!(metric(&program, "watch_messages_read_again_total") > 0);
+        ended = watch(&program, from(given + 1)).await.unwrap_err();
+    }
     assert_eq!(ended.code(), Code::OutOfRange, "{ended:?}");
     let first = first_index_of(&ended).unwrap();
     assert!(first > given + 1, "{ended:?}");
