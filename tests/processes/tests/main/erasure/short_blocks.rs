@@ -118,8 +118,8 @@ async fn the_first_chunk_after_a_restart_has_short_blocks() {
     cluster.node(1).start();
     cluster.wait_until_ready().await;
 
-    // The chunk ends with the first segment.
-    append_events(&cluster, 200..12_000, kept_order).await;
+    // The chunk ends with the first segment, which has at most 16 MiB.
+    append_events(&cluster, 200..20_000, kept_order).await;
     let first = eventually("a chunk", async || {
         let bytes = chunks(&mut cluster, 1)
             .first()
