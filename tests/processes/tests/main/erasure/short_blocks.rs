@@ -8,16 +8,16 @@ use processes::secrets::files_with;
 use processes::wait::eventually;
 use processes::{api, events, http};
 use raftlog_proto::v1::ReadRequest;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{SECRET, SUBJECT, append, append_secret, assert_no_secret, erasable, erase, wait_until_done};
 use crate::sealed_history::chunks;
 
+/// With less randomness, short blocks would take too much more space than long ones.
 fn order(number: u64, note: &str) -> String {
-    let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    format!(
-        r#"{{"id":"{id:016x}","note":"{note}","padding":"{:>900}"}}"#,
-        id % 1_000
-    )
+    let [id, customer, item]: [u128; 3] = StdRng::seed_from_u64(number).random();
+    format!(r#"{{"id":"{id:x}","customer":"{customer:x}","note":"{note}","item":"{item:>900x}"}}"#)
 }
 
 fn kept_order(number: u64) -> (String, String) {
