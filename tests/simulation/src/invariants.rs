@@ -532,6 +532,10 @@ impl InvariantChecker {
         let index = copy.index;
         let seen = self.executions.entry(node).or_default();
         seen.persisted = seen.persisted.max(index);
+        // An executor that would begin inside a hole begins after it.
+        if (copy.first_index()..index).contains(&seen.skippable_through) {
+            seen.skippable_through = index;
+        }
         let is_committed = self
             .operation(index)
             .is_some_and(|operation| copy.is_erased || copy.is_hole() || operation.data == copy.data);
