@@ -9,8 +9,8 @@ use raftlog_model::ids::OperationIndex;
 
 use simulation::coverage::{CoveragePoint, SimCoverage};
 use simulation::{
-    SimCluster, SimFurtherCluster, SimOptions, SimOverrides, SimRetentionMode, SimRunOutcome, run_consumers,
-    run_delivery, run_limited_consumers, run_managed_consumers, run_pooled_consumers, run_seed,
+    SimCluster, SimOptions, SimOverrides, SimRetentionMode, SimRunOutcome, run_consumers, run_delivery,
+    run_limited_consumers, run_managed_consumers, run_pooled_consumers, run_seed,
 };
 
 fn run(options: &SimOptions) -> SimRunOutcome {
@@ -353,9 +353,5 @@ fn a_consumer_gets_past_a_gap_between_the_logs_of_members() {
 /// The snapshot of an emptied replicator ends at operation 157, inside a hole that it copies.
 #[test]
 fn an_executor_may_begin_after_the_hole_that_has_its_snapshot() {
-    let mut overrides = SimOverrides::default();
-    overrides.run_only(SimFurtherCluster::Expiry);
-    let outcome = run_seed(&overrides.options(42), false);
-    let violation = outcome.map_or_else(Some, |outcome| outcome.violation);
-    assert!(violation.is_none(), "{violation:?}");
+    run(&SimOptions::draw(42).expiring());
 }
