@@ -4,6 +4,7 @@ Only the schedule appends `cancelled`, and only `pay` appends `paid`, so no orde
 """
 
 import contextlib
+from collections.abc import Sequence
 from datetime import timedelta
 
 from events import event
@@ -17,17 +18,16 @@ def place(client: raftlog.Client, order: str, time_to_pay: timedelta, **details:
         client.append_all([event(order, "placed", **details), timeout], conditions={order: 0})
 
 
+def state_of(history: Sequence[raftlog.Operation]) -> str:
+    kinds = [operation.headers.get("type") for operation in history]
+    for ended in ("paid", "cancelled"):
+        if ended in kinds:
+            return ended
+    return "open" if "placed" in kinds and not any(operation.erased for operation in history) else "unknown"
+
+
 def pay(client: raftlog.Client, order: str, amount: int) -> str:
     """Returns how the order has ended: "paid", "cancelled" or "unknown"."""
     payment = [event(order, "paid", amount=amount), raftlog.schedule_cancellation(order, "timeout")]
-    while True:
-        history = client.read(order)
-        kinds = [operation.headers.get("type") for operation in history.operations]
-        for ended in ("paid", "cancelled"):
-            if ended in kinds:
-                return ended
-        if "placed" not in kinds or any(operation.erased for operation in history.operations):
-            return "unknown"
-        with contextlib.suppress(raftlog.ConditionFailedError):  # The order has changed, so read it again.
-            client.append_all(payment, conditions={order: history.searched_through})
-            return "paid"
+    result = client.command(lambda history: payment if state_of(history) == "open" else [], order)
+    return "paid" if result.appended else state_of(result.seen)

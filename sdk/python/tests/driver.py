@@ -13,7 +13,7 @@ import os
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import wait as wait_for_futures
 from datetime import UTC, datetime, timedelta
@@ -67,11 +67,13 @@ def text(data: bytes | None) -> str | None:
 
 
 def view(operation: raftlog.Operation) -> Json:
-    return {"index": operation.index, "subject": operation.subject, "data": text(operation.data)}
+    attributes = {"subject": operation.subject, "tags": operation.tags, "headers": operation.headers}
+    return {"index": operation.index, "data": text(operation.data), **attributes}
 
 
 def plain(given: Json) -> raftlog.NewOperation:
-    return raftlog.NewOperation(given.get("data", ""), given.get("subject", ""), given.get("headers"))
+    tags = given.get("tags") or ()
+    return raftlog.NewOperation(given.get("data", ""), given.get("subject", ""), given.get("headers"), tags)
 
 
 def schedule_arguments(given: Json) -> Json:
@@ -119,9 +121,20 @@ async def schedules(client: raftlog.AsyncClient, call: Json, timeout: float) -> 
         arguments.update(after=page.next, to_index=page.searched_through)
 
 
+def filters(given: Json) -> Json:
+    """`subject`, or else the lists."""
+    lists = {name: given.get(name) or None for name in ("subjects", "prefixes", "tags")}
+    return lists if given.get("subject") is None else {"subjects": given["subject"]}
+
+
+def condition(given: Json) -> raftlog.Condition:
+    unchanged_since = given.get("unchanged_since", 0)
+    return raftlog.Condition(**filters(given), all=bool(given.get("all")), unchanged_since=unchanged_since)
+
+
 async def append(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
     operations = list(map(to_append, call.get("operations", [])))
-    conditions = {given.get("subject", ""): given.get("unchanged_since", 0) for given in call.get("conditions", [])}
+    conditions = list(map(condition, call.get("conditions", [])))
     wait = call.get("wait", False)
     appended = await client.append_all(
         operations,
@@ -133,15 +146,39 @@ async def append(client: raftlog.AsyncClient, call: Json, timeout: float) -> Jso
     return {"first_index": appended.first_index, **({"results": list(map(text, appended.results))} if wait else {})}
 
 
+class RefusedError(Exception):
+    """The function of a command raises it."""
+
+
+async def command(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    seen: list[list[int]] = []
+
+    def decide(operations: Sequence[raftlog.Operation]) -> list[raftlog.NewOperation]:
+        seen.append([operation.index for operation in operations])
+        if len(operations) < call["limit"]:
+            return list(map(plain, call.get("operations", [])))
+        if call.get("refuse"):
+            raise RefusedError
+        return []
+
+    options: Json = {} if call.get("attempts") is None else {"attempts": call["attempts"]}
+    try:
+        appended = (await client.command(decide, **filters(call), **options, timeout=timeout)).appended
+    except RefusedError:
+        return {"seen": seen, "error": "REFUSED"}
+    except (raftlog.Error, ValueError) as error:
+        return {"seen": seen, **failure(error)}
+    return {"seen": seen, "first_index": appended and appended.first_index}
+
+
 def selection(call: Json) -> Json:
-    subjects = call.get("subjects") or None
-    prefixes = call.get("prefixes") or None
     expiry: Json = {name: call[name] for name in ("skip_expired", "expired_through") if name in call}
-    return {"subjects": subjects, "prefixes": prefixes, "from_index": call.get("from", 0), **expiry}
+    return {**filters(call), "from_index": call.get("from", 0), **expiry}
 
 
 async def read(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
-    history = await client.read(**selection(call), timeout=timeout)
+    until = None if call.get("until_ms") is None else EPOCH + call["until_ms"] * MILLISECOND
+    history = await client.read(**selection(call), until=until, timeout=timeout)
     return {
         "operations": list(map(view, history.operations)),
         "searched_through": history.searched_through,
@@ -160,7 +197,7 @@ async def watch(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json
 
 async def batches(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
     taken = []
-    async with client.watch(subjects=call["subjects"], resume_token=call.get("resume_token"), timeout=timeout) as watch:
+    async with client.watch(**filters(call), resume_token=call.get("resume_token"), timeout=timeout) as watch:
         arriving = watch.batches()
         while True:
             batch = await anext(arriving)
@@ -247,6 +284,7 @@ class Workers:
         settings = raftlog.ConsumerSettings(
             start="first",
             prefixes=call["prefixes"],
+            tags=call.get("tags") or None,
             update=call.get("update", False),
             lease_timeout=call["lease_timeout_ms"] / 1000,
             attempt_timeout=call.get("attempt_timeout_ms", 0) / 1000 or None,
@@ -287,11 +325,14 @@ class Workers:
 
 WORKERS = Workers()
 CALLS = {make.__name__: make for make in (append, read, watch, batches, pause, resume, redeliver, explain, query)}
-CALLS |= {make.__name__: make for make in (set_schedule, schedule_next, cancel_schedule, schedules)}
+CALLS |= {make.__name__: make for make in (command, set_schedule, schedule_next, cancel_schedule, schedules)}
 
 
-def failure(error: raftlog.Error) -> Json:
-    answer: Json = {"error": error.reason, "message": str(error)}
+def failure(error: raftlog.Error | ValueError) -> Json:
+    answer: Json = {
+        "error": error.reason if isinstance(error, raftlog.Error) else "INVALID_ARGUMENT",
+        "message": str(error),
+    }
     if isinstance(error, raftlog.AppendError):
         answer["appended"] = {False: "no", None: "unknown", True: "yes"}[error.appended]
     if isinstance(error, raftlog.ConditionFailedError):
@@ -307,7 +348,7 @@ async def answer(client: raftlog.AsyncClient, call: Json) -> None:
     make = CALLS.get(call["call"], WORKERS.call)
     try:
         outcome = await make(client, call, call["timeout_ms"] / 1000)
-    except raftlog.Error as error:
+    except (raftlog.Error, ValueError) as error:
         outcome = failure(error)
     except TimeoutError:
         outcome = {"error": "TIMED_OUT"}

@@ -45,9 +45,10 @@ class PackageTests(unittest.TestCase):
     def test_both_clients_take_the_same_arguments(self) -> None:
         for name in ["__init__", *(name for name in vars(raftlog.AsyncClient) if not name.startswith("_"))]:
             blocking, other = (inspect.signature(getattr(kind, name)) for kind in (raftlog.Client, raftlog.AsyncClient))
-            # Only the type of the handler differs.
+            # Only the types of the caller's functions differ.
+            functions = ("handler", "decide")
             found = [
-                [it.replace(annotation=None) if it.name == "handler" else it for it in signature.parameters.values()]
+                [it.replace(annotation=None) if it.name in functions else it for it in signature.parameters.values()]
                 for signature in (blocking, other)
             ]
             self.assertEqual(found[0], found[1], name)

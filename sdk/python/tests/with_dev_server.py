@@ -8,7 +8,7 @@ import pickle
 import sys
 import threading
 import unittest
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 
 import raftlog
@@ -50,6 +50,21 @@ class WithDevServer(unittest.TestCase):
     def test_a_server_that_does_not_start_is_an_error(self) -> None:
         with self.assertRaisesRegex(RuntimeError, "did not become ready"):
             DevServer("--nonsense")
+
+
+class WithTags(unittest.IsolatedAsyncioTestCase):
+    async def test_an_async_decision_sets_a_schedule_whose_operation_a_watch_finds_by_its_tags(self) -> None:
+        async def remind(_: Sequence[raftlog.Operation]) -> list[raftlog.NewOperation]:
+            return [raftlog.scheduled(raftlog.NewOperation("due", tags=["b", "a"]), "ring", after=0)]
+
+        client = await self.enterAsyncContext(raftlog.AsyncClient(self.enterContext(DevServer()).address))
+        await client.command(remind, "orders/1")
+        async with client.watch(tags="a") as watch:
+            fired = await anext(watch)
+        self.assertEqual((fired.subject, fired.data, fired.tags), ("orders/1", b"due", ("a", "b")))
+        later = await client.append("later", tags="a")
+        self.assertEqual([it async for it in client.watch(tags="a", until=later.time, follow=False)], [fired])
+        self.assertRaisesRegex(ValueError, "follow=False", client.watch, until=later.time)
 
 
 Handler = Callable[[raftlog.Delivery], object]

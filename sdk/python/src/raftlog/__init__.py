@@ -1,14 +1,15 @@
 """Client and state machine server for the Raft Log Replicator.
 
     with raftlog.Client("127.0.0.1:5001") as client:
-        history = client.read("orders/42")
-        client.append("paid", subject="orders/42", unchanged_since=history.searched_through)
+        client.append("placed", subject="orders/42", tags=["customer:7"])
+        history = client.read(tags="customer:7")
 
 `AsyncClient` is the same for asyncio. `serve` runs a `StateMachine`, or the simpler `InMemory`.
 """
 
 from ._async_client import AsyncClient, AsyncWatch
 from ._blocking_client import Client, Watch
+from ._command import CommandResult
 from ._consumers import ConsumerSettings
 from ._credentials import Credentials
 from ._errors import (
@@ -25,6 +26,7 @@ from ._errors import (
     OtherPastError,
     OutcomeUnknownError,
 )
+from ._filters import Condition
 from ._handlers import Delivery, ParkError, PostponeError, RetryAfterError
 from ._in_memory import InMemory
 from ._machine import (
@@ -52,6 +54,8 @@ __all__ = [
     "AsyncWatch",
     "Batch",
     "Client",
+    "CommandResult",
+    "Condition",
     "ConditionFailedError",
     "ConditionTooOldError",
     "Consumer",

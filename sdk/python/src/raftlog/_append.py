@@ -18,6 +18,7 @@ from ._errors import (
     NotExecutedInTimeError,
     OutcomeUnknownError,
 )
+from ._filters import TAGS_HEADER, Condition, Filter, join_tags
 from ._loop import sleep
 from ._retry import TIMED_OUT, Attempts, Failure
 from ._types import Appended, NewOperation, to_bytes
@@ -27,6 +28,7 @@ OPERATIONS_MAX = 1_024
 BYTES_MAX = 1 << 20
 CONDITIONS_MAX = 64
 TEXT_BYTES_MAX = 256
+CONDITIONS_RULE = 'conditions must have an index for each subject, such as {"orders/1": 0}, or be a list of Condition'
 # Added to the size of a submission for each header, so that a request is full before it has too many of them.
 HEADER_BYTES = 16
 # With fewer seconds left, a further attempt would likely only turn "not appended" into "unknown".
@@ -45,9 +47,11 @@ CONCLUSIVE = {"CONDITION_FAILED", "IDEMPOTENCY_KEY_REUSED"}
 # The session has ended, or belongs to an identity that this client had before.
 SESSION_ENDS = {"SESSION_EXPIRED", "FORBIDDEN"}
 
+Conditions = Mapping[str, int] | Iterable[Condition] | None
+
 
 def prepare(
-    operations: Iterable[NewOperation], conditions: Mapping[str, int] | None, idempotency_key: str | None
+    operations: Iterable[NewOperation], conditions: Conditions, idempotency_key: str | None
 ) -> tuple[AppendSubmission, int]:
     """The message and its size. Checks the limits that keep a request small enough; the cluster checks the texts."""
     message = AppendSubmission()
@@ -59,26 +63,68 @@ def prepare(
         added = message.operations.add(data=data, subject=operation.subject)
         size += len(data) + len(operation.subject.encode())
         if operation.headers:
+            if TAGS_HEADER in operation.headers:
+                raise _invalid(f"{TAGS_HEADER} is not the name of a header: give the operation tags instead")
             for name, value in operation.headers.items():
                 size += _size(name, "the name of a header") + _size(value, f"the header {name!r}")
             added.headers.update(operation.headers)
             headers += len(operation.headers)
+        if operation.tags not in ((), None):
+            try:
+                tags = join_tags(operation.tags)
+            except ValueError as error:
+                raise _invalid(str(error)) from None
+            if tags:
+                added.headers[TAGS_HEADER] = tags
+                size += len(tags.encode())
+                headers += 1
     if not 1 <= len(message.operations) <= OPERATIONS_MAX:
         raise _invalid(f"the submission has {len(message.operations)} operations: it must have 1 to {OPERATIONS_MAX}")
     if size > BYTES_MAX:
-        raise _invalid(f"the submission has {size} bytes with subjects and headers: at most {BYTES_MAX} are allowed")
-    if isinstance(conditions, int):
-        raise TypeError('conditions must have an index for each subject, such as {"orders/1": 0}')
-    if conditions:
-        if len(conditions) > CONDITIONS_MAX:
-            raise _invalid(f"the submission has {len(conditions)} conditions: at most {CONDITIONS_MAX} are allowed")
-        for subject, index in conditions.items():
-            size += _length(subject, "the subject of a condition")
-            message.conditions.add(subject=subject, unchanged_since=index)
+        raise _invalid(f"the submission has {size} bytes with subjects, tags and headers: the limit is {BYTES_MAX}")
+    if isinstance(conditions, Mapping):
+        size += sum(_add_subject_condition(message, subject, index) for subject, index in conditions.items())
+    elif isinstance(conditions, Iterable):
+        size += sum(_add_condition(message, condition) for condition in conditions)
+    elif conditions is not None:
+        raise TypeError(CONDITIONS_RULE)
+    if len(message.conditions) > CONDITIONS_MAX:
+        raise _invalid(f"the submission has {len(message.conditions)} conditions: at most {CONDITIONS_MAX} are allowed")
     if idempotency_key is not None:
         size += _length(idempotency_key, "the idempotency key")
         message.idempotency_key = idempotency_key
     return message, size + HEADER_BYTES * headers
+
+
+def _add_subject_condition(message: AppendSubmission, subject: str, unchanged_since: int) -> int:
+    """Returns its size."""
+    size = _length(subject, "the subject of a condition")
+    message.conditions.add(subject=subject, unchanged_since=unchanged_since)
+    return size
+
+
+def _add_condition(message: AppendSubmission, condition: Condition) -> int:
+    """Returns its size."""
+    if not isinstance(condition, Condition):
+        raise TypeError(CONDITIONS_RULE)
+    try:
+        selected = Filter.of(condition.subjects, condition.prefixes, condition.tags)
+    except ValueError as error:
+        raise _invalid(f"a condition is invalid: {error}") from None
+    if any(selected) == bool(condition.all):
+        raise _invalid("a condition needs either all=True, or any of subjects, prefixes and tags")
+    match selected:
+        case [subject], [], []:
+            # Servers without tags know only this form.
+            return _add_subject_condition(message, subject, condition.unchanged_since)
+    added = message.conditions.add(
+        subjects=selected.subjects,
+        prefixes=selected.prefixes,
+        tags=selected.alternatives,
+        all=condition.all,
+        unchanged_since=condition.unchanged_since,
+    )
+    return added.ByteSize()
 
 
 def _size(text: object, what: str) -> int:

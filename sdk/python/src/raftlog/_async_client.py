@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 
 from . import _append, _consumers, _query, _schedules, _subjects
+from ._append import Conditions
 from ._asyncio_loop import running_loop
 from ._cluster import Cluster
+from ._command import ATTEMPTS, Command, CommandResult, Decision
 from ._consumers import ConsumerSettings, Start
 from ._credentials import Credentials
-from ._errors import ConditionFailedError
+from ._errors import ConditionFailedError, Error
+from ._filters import TagFilter, Tags
 from ._handlers import Delivery, Tasks
 from ._logger import Logger
+from ._loop import sleep
 from ._reader import Reader, read_request, watch_request
 from ._schedules import PendingSchedule, SchedulePage
 from ._shared import DEFAULT_TIMEOUT, Shared
@@ -69,6 +73,7 @@ class AsyncClient:
         *,
         subject: str = "",
         headers: Mapping[str, str] | None = None,
+        tags: Tags = (),
         unchanged_since: int | None = None,
         idempotency_key: str | None = None,
         wait: bool = False,
@@ -76,7 +81,7 @@ class AsyncClient:
     ) -> Appended:
         """Appends an operation, as `append_all` does. `unchanged_since` is a condition on its subject."""
         return await self.append_all(
-            (NewOperation(data, subject, headers),),
+            (NewOperation(data, subject, headers, tags),),
             conditions=None if unchanged_since is None else {subject: unchanged_since},
             idempotency_key=idempotency_key,
             wait=wait,
@@ -87,7 +92,7 @@ class AsyncClient:
         self,
         operations: Iterable[NewOperation],
         *,
-        conditions: Mapping[str, int] | None = None,
+        conditions: Conditions = None,
         idempotency_key: str | None = None,
         wait: bool = False,
         timeout: Duration | None = None,
@@ -95,8 +100,8 @@ class AsyncClient:
         """Appends up to 1,024 operations atomically, and at most once however often the client has to retry.
 
         `conditions` has an index for each subject that must have no later operation; 0 means that the subject was never
-        used. With an `idempotency_key`, it is safe to repeat the call, also in another process. With `wait`, the call
-        returns once the operations are executed, and has their results.
+        used. For other filters, it is a list of `Condition`. With an `idempotency_key`, it is safe to repeat the call,
+        also in another process. With `wait`, the call returns once the operations are executed, and has their results.
 
         Raises an `AppendError`, whose type says whether the operations were appended. If the call is cancelled, that
         is unknown. Nothing is sent again after the call has ended.
@@ -104,13 +109,60 @@ class AsyncClient:
         submission = self._shared.submission(operations, conditions, idempotency_key, wait=wait, timeout=timeout)
         return await _append.append(self._shared.sender(running_loop()), submission)
 
+    async def command(
+        self,
+        decide: Callable[[Sequence[Operation]], Decision | Awaitable[Decision]],
+        subjects: str | Iterable[str] | None = None,
+        *,
+        prefixes: str | Iterable[str] | None = None,
+        tags: TagFilter = None,
+        attempts: int = ATTEMPTS,
+        idempotency_key: str | None = None,
+        wait: bool = False,
+        timeout: Duration | None = None,
+    ) -> CommandResult:
+        """Reads, calls `decide` with the operations, and appends those that it returns unless the read has changed.
+
+        It selects operations as `read` does, but needs a filter. If `subjects` is one `str` and there are no prefixes,
+        a new operation without a subject gets that one. If `decide` returns nothing, nothing is appended. It may be
+        async, and its exceptions end the command.
+
+        After a conflict, it waits briefly, reads what is new, and calls `decide` again with all operations. So that
+        function should have no effects. Once `attempts` or `timeout` are used up, it raises the last conflict, which
+        is usually a `ConditionFailedError`. The other arguments and errors are those of `read` and `append_all`.
+        """
+        command = Command(subjects, prefixes, tags, attempts, self._shared.limit(timeout))
+        while True:
+            try:
+                seen = command.add(await self.read(**command.next_read()))
+            except Error as error:
+                await sleep(running_loop(), command.delay_after(error))
+                continue
+            decision = decide(seen)
+            operations = command.complete(await decision if isinstance(decision, Awaitable) else decision)
+            if not operations:
+                return command.result(operations, None)
+            try:
+                appended = await self.append_all(
+                    operations,
+                    conditions=command.conditions(),
+                    idempotency_key=idempotency_key,
+                    wait=wait,
+                    timeout=command.remaining(),
+                )
+                return command.result(operations, appended)
+            except Error as error:
+                await sleep(running_loop(), command.delay_after(error))
+
     async def read(
         self,
         subjects: str | Iterable[str] | None = None,
         *,
         prefixes: str | Iterable[str] | None = None,
+        tags: TagFilter = None,
         from_index: int = 1,
         since: datetime | None = None,
+        until: datetime | None = None,
         to_index: int | None = None,
         limit: int | None = None,
         last: int | None = None,
@@ -122,10 +174,13 @@ class AsyncClient:
     ) -> History:
         """Reads the operations that have one of the `subjects` or `prefixes` into memory; without either, all.
 
+        `tags` narrows that: it is one tag, or alternatives such as `[["a", "b"], ["c"]]` for both a and b, or c.
+
         `to_index` is inclusive. `limit` keeps only the first matches, and `last` only the last. The read includes all
         operations that were acknowledged before the call, unless `stale`. `timeout` limits the time without progress.
 
         `since` starts with the first operation at or after a time, or with the next operation if there is none yet.
+        `until` ends before the first operation at or after a time.
 
         Raises `NoLongerHeldError` if the cluster has dropped a part of the history.
 
@@ -136,8 +191,10 @@ class AsyncClient:
         request = read_request(
             subjects,
             prefixes,
+            tags,
             from_index,
             since,
+            until,
             to_index,
             limit,
             last,
@@ -154,8 +211,10 @@ class AsyncClient:
         subjects: str | Iterable[str] | None = None,
         *,
         prefixes: str | Iterable[str] | None = None,
+        tags: TagFilter = None,
         from_index: int | None = None,
         since: datetime | None = None,
+        until: datetime | None = None,
         resume_token: str | None = None,
         follow: bool = True,
         stale: bool = False,
@@ -170,6 +229,8 @@ class AsyncClient:
         then waits for new operations. After a failure it continues by itself, without gaps or repeats. `timeout` limits
         the time for which no member serves it; time without operations does not count.
 
+        `tags` and `until` are as in a read, and `until` needs `follow=False`.
+
         With `stale`, it needs no leader, so it may return data that were erased meanwhile.
 
         It treats expired operations as a read does. If it falls behind the expiry, it raises `ExpiredError`.
@@ -177,8 +238,10 @@ class AsyncClient:
         request = watch_request(
             subjects,
             prefixes,
+            tags,
             from_index,
             since,
+            until,
             resume_token,
             follow,
             stale,
@@ -216,7 +279,7 @@ class AsyncClient:
         *,
         after: Duration | None = None,
         at: datetime | None = None,
-        conditions: Mapping[str, int] | None = None,
+        conditions: Conditions = None,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> PendingSchedule:
@@ -261,7 +324,7 @@ class AsyncClient:
         subject: str,
         name: str,
         *,
-        conditions: Mapping[str, int] | None = None,
+        conditions: Conditions = None,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> bool:

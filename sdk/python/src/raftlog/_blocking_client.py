@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import time
 import weakref
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 
 from . import _append, _consumers, _process, _query, _schedules, _subjects
+from ._append import Conditions
 from ._batches import Sender
 from ._clock import monotonic
+from ._command import ATTEMPTS, Command, CommandResult, Decision
 from ._consumers import ConsumerSettings, Start
 from ._credentials import Credentials
 from ._errors import ConditionFailedError, Error, NoOutcomeInTimeError, NotAppendedError, TimedOutError
+from ._filters import TagFilter, Tags
 from ._handlers import Delivery, Threads
 from ._logger import Logger
 from ._loop import Result
@@ -125,6 +129,7 @@ class Client:
         *,
         subject: str = "",
         headers: Mapping[str, str] | None = None,
+        tags: Tags = (),
         unchanged_since: int | None = None,
         idempotency_key: str | None = None,
         wait: bool = False,
@@ -132,7 +137,7 @@ class Client:
     ) -> Appended:
         """Appends an operation, see `AsyncClient.append_all`. `unchanged_since` is a condition on its subject."""
         return self.append_all(
-            (NewOperation(data, subject, headers),),
+            (NewOperation(data, subject, headers, tags),),
             conditions=None if unchanged_since is None else {subject: unchanged_since},
             idempotency_key=idempotency_key,
             wait=wait,
@@ -143,7 +148,7 @@ class Client:
         self,
         operations: Iterable[NewOperation],
         *,
-        conditions: Mapping[str, int] | None = None,
+        conditions: Conditions = None,
         idempotency_key: str | None = None,
         wait: bool = False,
         timeout: Duration | None = None,
@@ -152,13 +157,53 @@ class Client:
         submission = self._shared.submission(operations, conditions, idempotency_key, wait=wait, timeout=timeout)
         return self._run(lambda sender: _append.append(sender, submission), self._shared.limit(timeout), appends=True)
 
+    def command(
+        self,
+        decide: Callable[[Sequence[Operation]], Decision],
+        subjects: str | Iterable[str] | None = None,
+        *,
+        prefixes: str | Iterable[str] | None = None,
+        tags: TagFilter = None,
+        attempts: int = ATTEMPTS,
+        idempotency_key: str | None = None,
+        wait: bool = False,
+        timeout: Duration | None = None,
+    ) -> CommandResult:
+        """Reads, decides and appends, and repeats that after a conflict, see `AsyncClient.command`.
+
+        `decide` runs on the calling thread.
+        """
+        command = Command(subjects, prefixes, tags, attempts, self._shared.limit(timeout))
+        while True:
+            try:
+                seen = command.add(self.read(**command.next_read()))
+            except Error as error:
+                time.sleep(command.delay_after(error))
+                continue
+            operations = command.complete(decide(seen))
+            if not operations:
+                return command.result(operations, None)
+            try:
+                appended = self.append_all(
+                    operations,
+                    conditions=command.conditions(),
+                    idempotency_key=idempotency_key,
+                    wait=wait,
+                    timeout=command.remaining(),
+                )
+                return command.result(operations, appended)
+            except Error as error:
+                time.sleep(command.delay_after(error))
+
     def read(
         self,
         subjects: str | Iterable[str] | None = None,
         *,
         prefixes: str | Iterable[str] | None = None,
+        tags: TagFilter = None,
         from_index: int = 1,
         since: datetime | None = None,
+        until: datetime | None = None,
         to_index: int | None = None,
         limit: int | None = None,
         last: int | None = None,
@@ -172,8 +217,10 @@ class Client:
         request = read_request(
             subjects,
             prefixes,
+            tags,
             from_index,
             since,
+            until,
             to_index,
             limit,
             last,
@@ -190,8 +237,10 @@ class Client:
         subjects: str | Iterable[str] | None = None,
         *,
         prefixes: str | Iterable[str] | None = None,
+        tags: TagFilter = None,
         from_index: int | None = None,
         since: datetime | None = None,
+        until: datetime | None = None,
         resume_token: str | None = None,
         follow: bool = True,
         stale: bool = False,
@@ -204,8 +253,10 @@ class Client:
         request = watch_request(
             subjects,
             prefixes,
+            tags,
             from_index,
             since,
+            until,
             resume_token,
             follow,
             stale,
@@ -238,7 +289,7 @@ class Client:
         *,
         after: Duration | None = None,
         at: datetime | None = None,
-        conditions: Mapping[str, int] | None = None,
+        conditions: Conditions = None,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> PendingSchedule:
@@ -270,7 +321,7 @@ class Client:
         subject: str,
         name: str,
         *,
-        conditions: Mapping[str, int] | None = None,
+        conditions: Conditions = None,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> bool:

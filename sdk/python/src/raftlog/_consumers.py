@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from ._cluster import Cluster, Response
 from ._connections import Connection
 from ._errors import Error, ExpiredError, NoLongerHeldError, TimedOutError
+from ._filters import TagFilter, alternatives, texts
 from ._loop import Result, sleep
 from ._query import ATTEMPT_MIN, ATTEMPTS
 from ._retry import PROMPT_RETRIES_MAX, TIMED_OUT, Attempts, Failure, Kind
@@ -62,6 +63,8 @@ class ConsumerSettings:
     `declare_consumer` replaces them. `consume` adds its own at once, and the others are removed when no worker has had
     them for ten minutes.
     """
+    tags: TagFilter = None
+    """As in a read: of the operations with those subjects, only the matching ones. They cannot be changed later."""
     order: Literal["subject", "log"] | None = None
     """Whether each subject is a queue, which is the default, or the whole log. It cannot be changed later."""
     lease_timeout: Duration | None = None
@@ -99,7 +102,7 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
         raise TypeError('max_rate is a text such as "100/s", "30/m" or "1000/h"')
     if not isinstance(settings.max_leases, int | None) or not 0 <= (settings.max_leases or 0) < 2**32:
         raise ValueError("max_leases is a whole number of leases, or 0 for no limit")
-    selection = pb.ConsumerFilter(subjects=_texts(settings.subjects), prefixes=_texts(settings.prefixes))
+    selection = pb.ConsumerFilter(subjects=texts(settings.subjects), prefixes=texts(settings.prefixes))
     is_given = settings.subjects is not None or settings.prefixes is not None
     if is_given and not selection.subjects and not selection.prefixes:
         raise ValueError("subjects and prefixes are empty: give at least one, or all_subjects=True")
@@ -109,6 +112,7 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
         attempt_timeout = 1
     message = pb.ConsumerSettings(
         filter=selection if is_given or settings.all_subjects else None,
+        tags=None if settings.tags is None else pb.ConsumerTags(alternatives=alternatives(settings.tags)),
         order=ORDERS[settings.order],
         start=None if settings.start is None else _start(settings.start),
         lease_timeout_milliseconds=milliseconds(settings.lease_timeout),
@@ -121,7 +125,14 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
         max_leases=settings.max_leases,
         max_rate=settings.max_rate,
     )
+    if message.HasField("tags"):
+        # A server that would drop the tags finds no name, and refuses.
+        return pb.DeclareConsumerRequest(guarded_name=name, settings=message, update=settings.update)
     return pb.DeclareConsumerRequest(name=name, settings=message, update=settings.update)
+
+
+def declared_name(request: pb.DeclareConsumerRequest) -> str:
+    return request.name or request.guarded_name
 
 
 def _delay_milliseconds(delay: Duration) -> int:
@@ -129,10 +140,6 @@ def _delay_milliseconds(delay: Duration) -> int:
     if not 0 <= seconds < math.inf:
         raise ValueError("the delay of a consumer is a number of seconds or a timedelta, and at least 0")
     return math.ceil(round(seconds * 1000, DELAY_DECIMALS))
-
-
-def _texts(given: str | Iterable[str] | None) -> list[str]:
-    return [given] if isinstance(given, str) else list(given or ())
 
 
 def _start(start: Start) -> pb.ConsumerStart:
@@ -229,7 +236,7 @@ async def queues(cluster: Cluster, name: str, timeout: float, *, failing: bool) 
 async def retry(
     cluster: Cluster, name: str, subjects: str | Iterable[str] | None, timeout: float, *, force: bool
 ) -> int:
-    request = pb.RetryQueuesRequest(name=name, subjects=_texts(subjects), all=subjects is None, force=force)
+    request = pb.RetryQueuesRequest(name=name, subjects=texts(subjects), all=subjects is None, force=force)
     return (await call(cluster, request, pb.RetryQueuesResponse, timeout)).queues
 
 

@@ -33,15 +33,16 @@ class NotAppendedError(AppendError):
 
 
 class ConditionFailedError(NotAppendedError):
-    """A subject has changed: read it again, and decide again."""
+    """A condition has failed: read again, and decide again. `command` does that."""
 
     @property
     def subject(self) -> str:
+        """That of the operation at `index`; empty if it has none."""
         return self.metadata.get("subject", "")
 
     @property
     def index(self) -> int:
-        """The last operation of the subject."""
+        """An operation that the condition selects. For a condition on one subject, the last."""
         return number(self.metadata, "index")
 
 

@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, BinaryIO
 
 from ._dropped import dropped_fields, unaccepted
+from ._filters import Tags
 from ._machine import EmittingStateMachine, InvalidSnapshotError, Output, Position
 from ._outputs import Outputs
 from ._timers import DEADLINE_MAX, Timers
@@ -51,7 +52,7 @@ class InMemory[State](ABC):
         """Handles a timer that is due, before the first operation at or after its deadline is applied."""
         raise NotImplementedError(f"{type(self).__name__} sets timers, so it needs the method fire(key, timers)")
 
-    def emit(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None = None) -> None:
+    def emit(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None = None, tags: Tags = ()) -> None:
         """Emits an operation from `apply` or `fire`. The leader appends it exactly once, after all earlier outputs.
 
         Consumers deliver it, and it never comes back to `apply`. Raises `EmitError`, alike on every member, if it is
@@ -59,7 +60,7 @@ class InMemory[State](ABC):
         """
         if self._raftlog_outputs is None:
             raise RuntimeError("emit works only in apply and fire, while serve calls them")
-        self._raftlog_outputs.emit(subject, data, headers)
+        self._raftlog_outputs.emit(subject, data, headers, tags)
 
     def to_json(self, state: State) -> Any:
         """Converts the state for a snapshot."""

@@ -1,4 +1,4 @@
-"""Carries loads, which are linearizable reads of exact subjects, in `ReadMany`.
+"""Carries loads, which are linearizable reads of tags or of exact subjects, in `ReadMany`.
 
 A lone load is sent at once. Those that arrive during a call share the next: in one that was already sent, they could
 miss an append. Time limits, retries and the choice of the member stay with each caller.
@@ -40,7 +40,8 @@ LoadOutcome = ReadResponse | Status | None
 
 def can_batch(read: ReadRequest) -> bool:
     """Leaves out the reads that may succeed without a leader, because a shared call waits for the leader."""
-    if not read.subjects or read.subject_prefixes or read.since_micros or read.to_index or read.allow_stale:
+    is_load = read.tags or (read.subjects and not read.subject_prefixes)
+    if not is_load or read.since_micros or read.HasField("until_micros") or read.to_index or read.allow_stale:
         return False
     return read.ByteSize() <= LOAD_BYTES_MAX and not _is_traced()
 

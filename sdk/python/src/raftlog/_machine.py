@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
-from typing import BinaryIO, NamedTuple
+from typing import Any, BinaryIO, NamedTuple, Self
 
+from ._filters import Tags, sorted_tags
 from ._types import Operation
 
 
@@ -17,12 +18,42 @@ class Position(NamedTuple):
     """An unsigned 64-bit number, which may not fit into the integers of a database."""
 
 
-class Output(NamedTuple):
-    """An operation that a state machine emits. It has the limits of a client's operation."""
-
+class _OutputFields(NamedTuple):
     subject: str
     data: bytes
     headers: Mapping[str, str] | None = None
+
+
+class Output(_OutputFields):
+    """An operation that a state machine emits. It has the limits of a client's operation.
+
+    Programs unpack it as a tuple of three, so its tags are an attribute beside those.
+    """
+
+    tags: tuple[str, ...] = ()
+    """In byte order."""
+
+    def __new__(cls, subject: str, data: bytes, headers: Mapping[str, str] | None = None, tags: Tags = ()) -> Self:
+        output = super().__new__(cls, subject, data, headers)
+        if tags != ():
+            output.tags = sorted_tags(tags)
+        return output
+
+    def __eq__(self, other: object) -> bool:
+        return super().__eq__(other) is True and self.tags == getattr(other, "tags", ())
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    __hash__ = _OutputFields.__hash__
+
+    def __repr__(self) -> str:
+        return f"Output{(*self, self.tags)!r}"
+
+    def _replace(self, **changes: Any) -> Self:
+        return type(self)(**{**self._asdict(), "tags": self.tags, **changes})
+
+    __replace__ = _replace
 
 
 class EmitError(ValueError):

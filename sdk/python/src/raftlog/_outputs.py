@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from itertools import chain
 from typing import Any
 
+from ._filters import TAG_BYTES_MAX, TAG_RULE, TAGS_HEADER, TAGS_MAX, Tags, join_tags
 from ._machine import EmitError, Output
 from ._types import Operation, to_bytes
 
@@ -20,7 +21,7 @@ OPERATION_BYTES_MAX = 1 << 20
 SUBJECT_BYTES_MAX = 256
 HEADERS_MAX = 16
 HEADERS_BYTES_MAX = 4 << 10
-# For data, subjects and headers, as in the SDKs for Rust and Go.
+# For data, subjects, tags and headers, as in the SDKs for Rust and Go.
 QUEUE_BYTES_MAX = 64 << 20
 # Bounds the search for an output of the log, as in those SDKs.
 SEARCHED_MAX = 256
@@ -63,13 +64,13 @@ class Outputs:
         self._cause = cause
         self._emitted = 0
 
-    def emit(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None) -> None:
-        self._push(subject, data, headers, f"{self._cause}#{self._emitted}")
+    def emit(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None, tags: Tags = ()) -> None:
+        self._push(subject, data, headers, tags, f"{self._cause}#{self._emitted}")
         self._emitted += 1
 
-    def _push(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None, cause: str) -> None:
+    def _push(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None, tags: Tags, cause: str) -> None:
         try:
-            output = Output(subject, to_bytes(data), dict(headers or {}))
+            output = Output(subject, to_bytes(data), dict(headers or {}), tags)
         except UnicodeEncodeError as error:
             raise EmitError("the output is invalid: its text has a surrogate") from error
         if rule := _broken_rule(output):
@@ -83,7 +84,7 @@ class Outputs:
     def remove(self, operation: Operation) -> None:
         """The log has this output. It counts even if the queue is empty, so that later numbers are those of the log."""
         self._appended += 1
-        logged = Output(operation.subject, operation.data, dict(operation.headers))
+        logged = Output(operation.subject, operation.data, dict(operation.headers), operation.tags)
         is_head = bool(self._queue) and self._queue[0] == logged
         if not is_head and not self.differing_index and operation.index > _accepted_through():
             self.differing_index = operation.index
@@ -109,12 +110,13 @@ class Outputs:
         """The SDKs for Rust and Go write the same JSON."""
         queue = [
             {
-                "subject": subject,
-                **({"headers": dict(sorted(headers.items()))} if headers else {}),
-                "data": base64.b64encode(data).decode(),
+                "subject": output.subject,
+                **({"headers": dict(sorted(output.headers.items()))} if output.headers else {}),
+                **({"tags": list(output.tags)} if output.tags else {}),
+                "data": base64.b64encode(output.data).decode(),
                 **({"cause": cause} if cause else {}),
             }
-            for (subject, data, headers), cause in zip(self._queue, self._causes, strict=True)
+            for output, cause in zip(self._queue, self._causes, strict=True)
         ]
         passed = {"passed": self._passed} if self._passed else {}
         differing = {"differing_index": self.differing_index} if passed and self.differing_index else {}
@@ -126,7 +128,9 @@ class Outputs:
         outputs = cls(_number(value["appended"]))
         for saved in value["queue"]:
             data = base64.b64decode(saved["data"], validate=True)
-            outputs._push(saved["subject"], data, saved.get("headers"), str(saved.get("cause", "")))
+            outputs._push(
+                saved["subject"], data, saved.get("headers"), saved.get("tags", ()), str(saved.get("cause", ""))
+            )
         outputs._passed = min(_number(value.get("passed", 0)), len(outputs._queue))
         differing_index = _number(value.get("differing_index", 0))
         # The difference counts only while the queue has outputs that the log has passed over.
@@ -136,16 +140,24 @@ class Outputs:
 
 
 def size(output: Output) -> int:
-    """The bytes of data, subject and headers."""
-    return len(output.data) + len(output.subject.encode()) + _header_bytes(output.headers or {})
+    """The bytes of data, subject, tags and headers."""
+    tags = ",".join(output.tags)
+    return len(output.data) + len(output.subject.encode()) + len(tags.encode()) + _header_bytes(output.headers or {})
 
 
 def sendable(output: Output) -> Output:
-    """An invalid output stays invalid, but gRPC can carry it. Otherwise it would hold up all later outputs."""
+    """The output with its tags among its headers, as gRPC carries it.
+
+    An invalid output stays invalid, but can be sent. Otherwise it would hold up all later outputs.
+    """
+    headers = output.headers or {}
     try:
-        return output if size(output) <= OPERATION_BYTES_MAX else Output("", b"")
-    except UnicodeEncodeError:
+        if size(output) > OPERATION_BYTES_MAX or TAGS_HEADER in headers:
+            return Output("", b"")
+        tags = join_tags(output.tags)
+    except ValueError:
         return Output("\0", b"")
+    return Output(output.subject, output.data, {**headers, TAGS_HEADER: tags}) if tags else output
 
 
 def _number(value: object) -> int:
@@ -173,6 +185,10 @@ def _broken_rule(output: Output) -> str | None:
         return "the name of a header consists of a-z, 0-9 and '-', and its value has no control characters"
     if len(headers) > HEADERS_MAX or _header_bytes(headers) > HEADERS_BYTES_MAX:
         return "an operation has at most 16 headers, with at most 4 KiB of names and values"
+    if any(NOT_TEXT.search(tag) or "," in tag or not 1 <= len(tag.encode()) <= TAG_BYTES_MAX for tag in output.tags):
+        return TAG_RULE
+    if len(output.tags) > TAGS_MAX:
+        return f"an operation has at most {TAGS_MAX} tags"
     if not output.data or size(output) > OPERATION_BYTES_MAX:
-        return "an operation has at least 1 byte of data, and at most 1 MiB with its subject and headers"
+        return "an operation has at least 1 byte of data, and at most 1 MiB with its subject, tags and headers"
     return None

@@ -49,7 +49,7 @@ class Pulls:
         self._number += 1
         settings = self._declaration.settings
         return pb.PullRequest(
-            name=self._declaration.name,
+            name=_consumers.declared_name(self._declaration),
             worker=self._declaration.worker,
             filter=settings.filter if settings.HasField("filter") else None,
             delay_milliseconds=settings.delay_milliseconds if settings.HasField("delay_milliseconds") else None,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from datetime import datetime
 
 from ._channel import Stream
@@ -13,6 +13,7 @@ from ._clock import monotonic
 from ._cluster import Cluster
 from ._connections import Connection
 from ._errors import Error, ExpiredError, NoLongerHeldError, OtherPastError, TimedOutError, number
+from ._filters import Filter, TagFilter, Texts
 from ._loads import can_batch
 from ._loop import resolve, sleep, wait_any
 from ._retry import TIMED_OUT, Attempts, Failure, Kind
@@ -29,21 +30,14 @@ IDLE_TIMEOUT_DIVISOR = 2
 # A member gets this part of the timeout to begin its answer, so that the rest is left for another member.
 SILENCE_DIVISOR = 2
 
-Texts = str | Iterable[str] | None
-
-
-def filters(subjects: Texts, prefixes: Texts) -> tuple[list[str], list[str]]:
-    exact, beginnings = ([given] if isinstance(given, str) else list(given or ()) for given in (subjects, prefixes))
-    if "" in exact + beginnings or (not exact + beginnings and (subjects is not None or prefixes is not None)):
-        raise ValueError("a filter is empty: leave out subjects and prefixes to get all operations")
-    return exact, beginnings
-
 
 def read_request(
     subjects: Texts,
     prefixes: Texts,
+    tags: TagFilter,
     from_index: int,
     since: datetime | None,
+    until: datetime | None,
     to_index: int | None,
     limit: int | None,
     last: int | None,
@@ -54,12 +48,14 @@ def read_request(
 ) -> ReadRequest:
     if any(value is not None and value < 1 for value in (to_index, limit, last)) or (limit and last):
         raise ValueError("to_index, limit and last must be at least 1, and limit and last exclude each other")
-    exact, beginnings = filters(subjects, prefixes)
+    selected = Filter.of(subjects, prefixes, tags)
     return ReadRequest(
-        subjects=exact,
-        subject_prefixes=beginnings,
+        subjects=selected.subjects,
+        subject_prefixes=selected.prefixes,
+        tags=selected.alternatives,
         from_index=from_index,
         since_micros=to_micros(since) if since else 0,
+        until_micros=to_micros(until) if until else None,
         to_index=to_index or 0,
         limit=limit or 0,
         last=last or 0,
@@ -73,8 +69,10 @@ def read_request(
 def watch_request(
     subjects: Texts,
     prefixes: Texts,
+    tags: TagFilter,
     from_index: int | None,
     since: datetime | None,
+    until: datetime | None,
     resume_token: str | None,
     follow: bool,
     stale: bool,
@@ -84,12 +82,16 @@ def watch_request(
 ) -> WatchRequest:
     if (from_index is not None or since) and resume_token:
         raise ValueError("give either from_index or resume_token, and since only without resume_token")
-    exact, beginnings = filters(subjects, prefixes)
+    if until and follow:
+        raise ValueError("a watch with until needs follow=False")
+    selected = Filter.of(subjects, prefixes, tags)
     return WatchRequest(
-        subjects=exact,
-        subject_prefixes=beginnings,
+        subjects=selected.subjects,
+        subject_prefixes=selected.prefixes,
+        tags=selected.alternatives,
         from_index=from_index or 0,
         since_micros=to_micros(since) if since else 0,
+        until_micros=to_micros(until) if until else None,
         resume_token=resume_token or "",
         until_current=not follow,
         keep_alive=follow,
@@ -98,6 +100,15 @@ def watch_request(
         expired_through=expired_through,
         expiry_checksum=expiry_checksum,
     )
+
+
+def _ignored_argument(request: ReadRequest | WatchRequest, message: ReadResponse | WatchResponse) -> str | None:
+    """An older server drops the fields that it does not know, and so sends too much."""
+    if request.tags and not all(operation.tags for operation in message.operations):
+        return "tags"
+    if request.HasField("until_micros") and any(it.time_micros >= request.until_micros for it in message.operations):
+        return "until"
+    return None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -121,7 +132,7 @@ class Reader:
         self.timeout = timeout
         self._silence_max = SILENCE_MAX
         self._follows = isinstance(request, WatchRequest) and not request.until_current
-        self._has_filter = bool(request.subjects or request.subject_prefixes)
+        self._has_filter = bool(request.subjects or request.subject_prefixes or request.tags)
         self._is_selective = self._has_filter or (isinstance(request, ReadRequest) and request.limit + request.last > 0)
         self._has_limit = isinstance(request, ReadRequest) and request.limit > 0
         # The request of a load, until its first attempt on a connection. Everything after that uses a stream.
@@ -296,6 +307,9 @@ class Reader:
                 raise Failure(Kind.RETRY, address, "it ended the stream")
             self._end()
             return
+        if ignored := _ignored_argument(self._request, message):
+            text = f"the server is too old for {ignored}: upgrade it"
+            raise Failure(Kind.REFUSED, address, text, "FEATURE_UNAVAILABLE")
         if self._request.since_micros:
             self._next = max(self._next, message.since_index)
             self._request.since_micros = 0

@@ -168,8 +168,8 @@ class Attempts:
         else:
             delay = self._delay
             self._delay = min(2 * self._delay, DELAY_MAX)
-        return _JITTER.uniform(delay / 2, delay)
+        return JITTER.uniform(delay / 2, delay)
 
 
 # The application may have seeded the generator of the module, and forks would share the state of any other.
-_JITTER = random.SystemRandom()
+JITTER = random.SystemRandom()

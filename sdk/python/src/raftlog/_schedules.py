@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from . import _subjects
@@ -49,7 +49,7 @@ def scheduled(
         time = b'{"at_micros":%d}\n' % _at_micros(at)
     else:
         raise ValueError("a schedule needs exactly one of after and at")
-    return NewOperation(time + to_bytes(operation.data), subject_of(operation.subject, name), operation.headers)
+    return replace(operation, data=time + to_bytes(operation.data), subject=subject_of(operation.subject, name))
 
 
 def schedule_cancellation(subject: str, name: str) -> NewOperation:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from . import _append, _process, _volume
 from ._batches import Sender, Submission
@@ -55,7 +55,7 @@ class Shared:
     def submission(
         self,
         operations: Iterable[NewOperation],
-        conditions: Mapping[str, int] | None,
+        conditions: _append.Conditions,
         idempotency_key: str | None,
         *,
         wait: bool,

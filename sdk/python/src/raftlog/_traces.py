@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from . import _append
 from ._batches import Submission
+from ._filters import TAGS_HEADER
 
 # The second means nothing without the first.
 NAMES = ("traceparent", "tracestate")
@@ -59,5 +60,5 @@ def _store(context: Mapping[str, str], submission: Submission) -> None:
 
 
 def _has_room(headers: Mapping[str, str], size: int) -> bool:
-    used = sum(len(name.encode()) + len(value.encode()) for name, value in headers.items())
-    return len(headers) < HEADERS_MAX and used + size <= HEADERS_BYTES_MAX
+    used = [len(name.encode()) + len(value.encode()) for name, value in headers.items() if name != TAGS_HEADER]
+    return len(used) < HEADERS_MAX and sum(used) + size <= HEADERS_BYTES_MAX

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
+from ._filters import Tags
 from .v1.operation_log_pb2 import LoggedOperation
 from .v1.state_machine_pb2 import AppliedOperation
 
@@ -25,6 +26,8 @@ class NewOperation:
     """What the operation is about, such as `orders/42`: up to 256 bytes. Subjects that begin with `$` are reserved."""
     headers: Mapping[str, str] | None = None
     """Up to 32 pairs, 4 KiB in all. Names consist of `a-z`, `0-9` and `-`."""
+    tags: Tags = ()
+    """One or up to 32, such as `student:7`. Each has 1 to 128 bytes, without commas and control characters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +49,8 @@ class Operation:
     """In a watch, the token that continues after this operation. Otherwise None."""
     derived_id: str = field(default="", compare=False, repr=False)
     """The ID that a fired schedule or an output has from its cause. Otherwise empty."""
+    tags: tuple[str, ...] = ()
+    """In byte order. A stub keeps them."""
 
     @property
     def id(self) -> str:
@@ -187,6 +192,7 @@ def to_bytes(data: bytes | str) -> bytes:
 
 def to_operation(message: LoggedOperation | AppliedOperation, resume_token: str | None = None) -> Operation:
     headers = message.headers
+    tags = message.tags
     return Operation(
         message.index,
         message.term,
@@ -199,6 +205,7 @@ def to_operation(message: LoggedOperation | AppliedOperation, resume_token: str 
         message.submission_continues,
         resume_token,
         message.derived_id,
+        tuple(tags) if tags else (),
     )
 
 

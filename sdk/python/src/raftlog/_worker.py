@@ -78,7 +78,7 @@ class Worker:
         declaration.worker = worker_name()
         self._shared = shared
         self._declaration = declaration
-        self._name = declaration.name
+        self._name = _consumers.declared_name(declaration)
         self._handlers = handlers
         self._concurrency = concurrency
         self._stop = stop

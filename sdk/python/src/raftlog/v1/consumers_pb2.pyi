@@ -174,7 +174,7 @@ Global___QueueState: _TypeAlias = QueueState  # noqa: Y015
 
 @_typing.final
 class ConsumerSettings(_message.Message):
-    """In a declaration, a field that is absent keeps its value, or gets its default. In an answer, all fields are present."""
+    """In a declaration, a field that is absent keeps its value, or gets its default. In an answer, all fields but tags are present."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -190,6 +190,7 @@ class ConsumerSettings(_message.Message):
     DELAY_MILLISECONDS_FIELD_NUMBER: _builtins.int
     MAX_LEASES_FIELD_NUMBER: _builtins.int
     MAX_RATE_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
     order: Global___ConsumerOrder.ValueType
     """Cannot be changed."""
     lease_timeout_milliseconds: _builtins.int
@@ -224,6 +225,10 @@ class ConsumerSettings(_message.Message):
     def start(self) -> Global___ConsumerStart:
         """Required to create a consumer, and ignored if it exists."""
 
+    @_builtins.property
+    def tags(self) -> Global___ConsumerTags:
+        """Of the operations in the filter, only those that match these tags. Cannot be changed. Absent in an answer if the consumer has none."""
+
     def __init__(
         self,
         *,
@@ -239,10 +244,11 @@ class ConsumerSettings(_message.Message):
         delay_milliseconds: _builtins.int | None = ...,
         max_leases: _builtins.int | None = ...,
         max_rate: _builtins.str | None = ...,
+        tags: Global___ConsumerTags | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_max_leases", b"_max_leases", "_max_rate", b"_max_rate", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "max_leases", b"max_leases", "max_rate", b"max_rate", "owner", b"owner", "start", b"start"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_max_leases", b"_max_leases", "_max_rate", b"_max_rate", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "max_leases", b"max_leases", "max_rate", b"max_rate", "owner", b"owner", "start", b"start", "tags", b"tags"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_max_leases", b"_max_leases", "_max_rate", b"_max_rate", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "max_leases", b"max_leases", "max_rate", b"max_rate", "order", b"order", "owner", b"owner", "start", b"start"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_max_leases", b"_max_leases", "_max_rate", b"_max_rate", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "max_leases", b"max_leases", "max_rate", b"max_rate", "order", b"order", "owner", b"owner", "start", b"start", "tags", b"tags"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__attempt_timeout_milliseconds: _TypeAlias = _typing.Literal["attempt_timeout_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__attempt_timeout_milliseconds: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds"]  # noqa: Y015
@@ -282,6 +288,28 @@ class ConsumerSettings(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__owner) -> _WhichOneofReturnType__owner | None: ...
 
 Global___ConsumerSettings: _TypeAlias = ConsumerSettings  # noqa: Y015
+
+@_typing.final
+class ConsumerTags(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ALTERNATIVES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def alternatives(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """As the field tags of ReadRequest."""
+
+    def __init__(
+        self,
+        *,
+        alternatives: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alternatives", b"alternatives"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConsumerTags: _TypeAlias = ConsumerTags  # noqa: Y015
 
 @_typing.final
 class ConsumerFilter(_message.Message):
@@ -659,6 +687,7 @@ class DeclareConsumerRequest(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     UPDATE_FIELD_NUMBER: _builtins.int
     WORKER_FIELD_NUMBER: _builtins.int
+    GUARDED_NAME_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     update: _builtins.bool
     """Permits another filter, which applies from the position on. Without this, another filter fails with CONSUMER_DIFFERS.
@@ -672,6 +701,8 @@ class DeclareConsumerRequest(_message.Message):
     """
     worker: _builtins.str
     """The name of the worker that declares, as in its pulls."""
+    guarded_name: _builtins.str
+    """In place of name, and required if the settings have tags. A server that would drop them then finds no name, and refuses the call."""
     @_builtins.property
     def settings(self) -> Global___ConsumerSettings: ...
     def __init__(
@@ -681,10 +712,11 @@ class DeclareConsumerRequest(_message.Message):
         settings: Global___ConsumerSettings | None = ...,
         update: _builtins.bool = ...,
         worker: _builtins.str = ...,
+        guarded_name: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["settings", b"settings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "settings", b"settings", "update", b"update", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["guarded_name", b"guarded_name", "name", b"name", "settings", b"settings", "update", b"update", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19raftlog/v1/erasures.proto\x12\nraftlog.v1\"\xc0\x01\n\x0c\x45raseRequest\x12\x10\n\x08subjects\x18\x01 \x03(\t\x12\x10\n\x08prefixes\x18\x02 \x03(\t\x12\x0f\n\x07indexes\x18\x03 \x03(\x04\x12\x1a\n\rbefore_micros\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x0f\n\x07through\x18\x05 \x01(\x04\x12\x0f\n\x07\x64ry_run\x18\x06 \x01(\x08\x12\r\n\x05\x66orce\x18\x07 \x01(\x08\x12\x1c\n\x14ignore_original_time\x18\x08 \x01(\x08\x42\x10\n\x0e_before_micros\"\x8f\x01\n\rEraseResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x0f\n\x07through\x18\x03 \x01(\x04\x12\x16\n\x0e\x63overs_expired\x18\x04 \x01(\x08\x12\x15\n\rhas_schedules\x18\x05 \x01(\x08\x12\x1a\n\x12withdrawn_settings\x18\x06 \x03(\x04\"1\n\x11GetErasureRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05hurry\x18\x02 \x01(\x08\"\x92\x01\n\x12GetErasureResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04\x64one\x18\x02 \x01(\x08\x12*\n\x07members\x18\x03 \x03(\x0b\x32\x19.raftlog.v1.MemberErasure\x12\x33\n\x0bpredecessor\x18\x04 \x01(\x0b\x32\x1e.raftlog.v1.ErasurePredecessor\"n\n\x12\x45rasurePredecessor\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x14\n\x0crunning_hash\x18\x03 \x01(\x06\x12\x1f\n\x17restore_may_have_erased\x18\x04 \x01(\x08\"\x98\x01\n\rMemberErasure\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\'\n\x05state\x18\x02 \x01(\x0e\x32\x18.raftlog.v1.ErasureState\x12\x16\n\x0e\x65rased_through\x18\x03 \x01(\x04\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x15\n\rknows_archive\x18\x05 \x01(\x08\x12\x10\n\x08\x61rchives\x18\x06 \x03(\t*{\n\x0c\x45rasureState\x12\x1d\n\x19\x45RASURE_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15\x45RASURE_STATE_PENDING\x10\x01\x12\x19\n\x15\x45RASURE_STATE_BLOCKED\x10\x02\x12\x16\n\x12\x45RASURE_STATE_DONE\x10\x03\x32\x95\x01\n\x08\x45rasures\x12<\n\x05\x45rase\x12\x18.raftlog.v1.EraseRequest\x1a\x19.raftlog.v1.EraseResponse\x12K\n\nGetErasure\x12\x1d.raftlog.v1.GetErasureRequest\x1a\x1e.raftlog.v1.GetErasureResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19raftlog/v1/erasures.proto\x12\nraftlog.v1\"\xf4\x01\n\x0c\x45raseRequest\x12\x10\n\x08subjects\x18\x01 \x03(\t\x12\x10\n\x08prefixes\x18\x02 \x03(\t\x12\x0f\n\x07indexes\x18\x03 \x03(\x04\x12\x1a\n\rbefore_micros\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x0f\n\x07through\x18\x05 \x01(\x04\x12\x0f\n\x07\x64ry_run\x18\x06 \x01(\x08\x12\r\n\x05\x66orce\x18\x07 \x01(\x08\x12\x1c\n\x14ignore_original_time\x18\x08 \x01(\x08\x12\x32\n\x06tagged\x18\t \x01(\x0b\x32\".raftlog.v1.TaggedErasureSelectionB\x10\n\x0e_before_micros\"J\n\x16TaggedErasureSelection\x12\x0c\n\x04tags\x18\x01 \x03(\t\x12\x10\n\x08subjects\x18\x02 \x03(\t\x12\x10\n\x08prefixes\x18\x03 \x03(\t\"\x8f\x01\n\rEraseResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x0f\n\x07through\x18\x03 \x01(\x04\x12\x16\n\x0e\x63overs_expired\x18\x04 \x01(\x08\x12\x15\n\rhas_schedules\x18\x05 \x01(\x08\x12\x1a\n\x12withdrawn_settings\x18\x06 \x03(\x04\"1\n\x11GetErasureRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05hurry\x18\x02 \x01(\x08\"\x92\x01\n\x12GetErasureResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04\x64one\x18\x02 \x01(\x08\x12*\n\x07members\x18\x03 \x03(\x0b\x32\x19.raftlog.v1.MemberErasure\x12\x33\n\x0bpredecessor\x18\x04 \x01(\x0b\x32\x1e.raftlog.v1.ErasurePredecessor\"n\n\x12\x45rasurePredecessor\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x14\n\x0crunning_hash\x18\x03 \x01(\x06\x12\x1f\n\x17restore_may_have_erased\x18\x04 \x01(\x08\"\x98\x01\n\rMemberErasure\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\'\n\x05state\x18\x02 \x01(\x0e\x32\x18.raftlog.v1.ErasureState\x12\x16\n\x0e\x65rased_through\x18\x03 \x01(\x04\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x15\n\rknows_archive\x18\x05 \x01(\x08\x12\x10\n\x08\x61rchives\x18\x06 \x03(\t*{\n\x0c\x45rasureState\x12\x1d\n\x19\x45RASURE_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15\x45RASURE_STATE_PENDING\x10\x01\x12\x19\n\x15\x45RASURE_STATE_BLOCKED\x10\x02\x12\x16\n\x12\x45RASURE_STATE_DONE\x10\x03\x32\x95\x01\n\x08\x45rasures\x12<\n\x05\x45rase\x12\x18.raftlog.v1.EraseRequest\x1a\x19.raftlog.v1.EraseResponse\x12K\n\nGetErasure\x12\x1d.raftlog.v1.GetErasureRequest\x1a\x1e.raftlog.v1.GetErasureResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftlog.v1.erasures_pb2', globals())
@@ -21,20 +21,22 @@ if _descriptor._USE_C_DESCRIPTORS == False:
 
   DESCRIPTOR._options = None
   DESCRIPTOR._serialized_options = b'\n\rio.raftlog.v1P\001Z%raftlog.io/proto/raftlog/v1;raftlogv1'
-  _ERASURESTATE._serialized_start=849
-  _ERASURESTATE._serialized_end=972
+  _ERASURESTATE._serialized_start=977
+  _ERASURESTATE._serialized_end=1100
   _ERASEREQUEST._serialized_start=42
-  _ERASEREQUEST._serialized_end=234
-  _ERASERESPONSE._serialized_start=237
-  _ERASERESPONSE._serialized_end=380
-  _GETERASUREREQUEST._serialized_start=382
-  _GETERASUREREQUEST._serialized_end=431
-  _GETERASURERESPONSE._serialized_start=434
-  _GETERASURERESPONSE._serialized_end=580
-  _ERASUREPREDECESSOR._serialized_start=582
-  _ERASUREPREDECESSOR._serialized_end=692
-  _MEMBERERASURE._serialized_start=695
-  _MEMBERERASURE._serialized_end=847
-  _ERASURES._serialized_start=975
-  _ERASURES._serialized_end=1124
+  _ERASEREQUEST._serialized_end=286
+  _TAGGEDERASURESELECTION._serialized_start=288
+  _TAGGEDERASURESELECTION._serialized_end=362
+  _ERASERESPONSE._serialized_start=365
+  _ERASERESPONSE._serialized_end=508
+  _GETERASUREREQUEST._serialized_start=510
+  _GETERASUREREQUEST._serialized_end=559
+  _GETERASURERESPONSE._serialized_start=562
+  _GETERASURERESPONSE._serialized_end=708
+  _ERASUREPREDECESSOR._serialized_start=710
+  _ERASUREPREDECESSOR._serialized_end=820
+  _MEMBERERASURE._serialized_start=823
+  _MEMBERERASURE._serialized_end=975
+  _ERASURES._serialized_start=1103
+  _ERASURES._serialized_end=1252
 # @@protoc_insertion_point(module_scope)

@@ -58,6 +58,7 @@ class EraseRequest(_message.Message):
     DRY_RUN_FIELD_NUMBER: _builtins.int
     FORCE_FIELD_NUMBER: _builtins.int
     IGNORE_ORIGINAL_TIME_FIELD_NUMBER: _builtins.int
+    TAGGED_FIELD_NUMBER: _builtins.int
     before_micros: _builtins.int
     """Only operations from before this Unix time in microseconds, also by their header original-time. A schedule stays if it is due at
     that time or later, unless it was cancelled or replaced.
@@ -78,6 +79,10 @@ class EraseRequest(_message.Message):
     def prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def tagged(self) -> Global___TaggedErasureSelection:
+        """In place of subjects, prefixes and indexes. A server without tags then finds an empty selection, and so does not erase too much."""
+
     def __init__(
         self,
         *,
@@ -89,16 +94,49 @@ class EraseRequest(_message.Message):
         dry_run: _builtins.bool = ...,
         force: _builtins.bool = ...,
         ignore_original_time: _builtins.bool = ...,
+        tagged: Global___TaggedErasureSelection | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros", "before_micros", b"before_micros"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros", "before_micros", b"before_micros", "tagged", b"tagged"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros", "before_micros", b"before_micros", "dry_run", b"dry_run", "force", b"force", "ignore_original_time", b"ignore_original_time", "indexes", b"indexes", "prefixes", b"prefixes", "subjects", b"subjects", "through", b"through"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros", "before_micros", b"before_micros", "dry_run", b"dry_run", "force", b"force", "ignore_original_time", b"ignore_original_time", "indexes", b"indexes", "prefixes", b"prefixes", "subjects", b"subjects", "tagged", b"tagged", "through", b"through"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__before_micros: _TypeAlias = _typing.Literal["before_micros"]  # noqa: Y015
     _WhichOneofArgType__before_micros: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__before_micros) -> _WhichOneofReturnType__before_micros | None: ...
 
 Global___EraseRequest: _TypeAlias = EraseRequest  # noqa: Y015
+
+@_typing.final
+class TaggedErasureSelection(_message.Message):
+    """Selects the operations that match the tags. If there are subjects or prefixes, an operation also has to match one of them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TAGS_FIELD_NUMBER: _builtins.int
+    SUBJECTS_FIELD_NUMBER: _builtins.int
+    PREFIXES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def tags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """At least one alternative, as in ReadRequest."""
+
+    @_builtins.property
+    def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        tags: _abc.Iterable[_builtins.str] | None = ...,
+        subjects: _abc.Iterable[_builtins.str] | None = ...,
+        prefixes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["prefixes", b"prefixes", "subjects", b"subjects", "tags", b"tags"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TaggedErasureSelection: _TypeAlias = TaggedErasureSelection  # noqa: Y015
 
 @_typing.final
 class EraseResponse(_message.Message):

@@ -34,7 +34,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     DISK_FULL: _ErrorReason.ValueType  # 4
     """The leader's disk is full. Nothing was appended."""
     INVALID_OPERATION: _ErrorReason.ValueType  # 5
-    """The operation is empty or too long, or its client_id, subject, headers or conditions are invalid. Nothing was appended."""
+    """The operation is empty or too long, or its client_id, subject, tags, headers or conditions are invalid. Nothing was appended."""
     SESSION_EXPIRED: _ErrorReason.ValueType  # 6
     """The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been."""
     SEQUENCE_FORGOTTEN: _ErrorReason.ValueType  # 7
@@ -102,8 +102,8 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     Nothing was appended.
     """
     CONDITION_FAILED: _ErrorReason.ValueType  # 35
-    """An operation with the subject of a condition has an index above unchanged_since. The metadata have the subject and its last index.
-    Nothing was appended.
+    """An operation that a condition selects has an index above unchanged_since. The metadata have its subject and its index. For a condition
+    on one subject, it is the last such operation. Nothing was appended.
     """
     CONDITION_TOO_OLD: _ErrorReason.ValueType  # 36
     """The history does not reach back to unchanged_since, and first_index in the metadata is where it begins. Nothing was appended."""
@@ -116,7 +116,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     NO_SUCH_CONSUMER: _ErrorReason.ValueType  # 39
     """No consumer has this name. Nothing was changed."""
     CONSUMER_DIFFERS: _ErrorReason.ValueType  # 40
-    """The consumer exists with another order or filter, or with a longer delay. Nothing was changed."""
+    """The consumer exists with another order, filter or tags, or with a longer delay. Nothing was changed."""
     TOO_MANY_CONSUMERS: _ErrorReason.ValueType  # 41
     """The cluster or the owner has the maximum number of consumers. Nothing was changed."""
 
@@ -137,7 +137,7 @@ message says which. Nothing was appended.
 DISK_FULL: ErrorReason.ValueType  # 4
 """The leader's disk is full. Nothing was appended."""
 INVALID_OPERATION: ErrorReason.ValueType  # 5
-"""The operation is empty or too long, or its client_id, subject, headers or conditions are invalid. Nothing was appended."""
+"""The operation is empty or too long, or its client_id, subject, tags, headers or conditions are invalid. Nothing was appended."""
 SESSION_EXPIRED: ErrorReason.ValueType  # 6
 """The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been."""
 SEQUENCE_FORGOTTEN: ErrorReason.ValueType  # 7
@@ -205,8 +205,8 @@ FEATURE_UNAVAILABLE: ErrorReason.ValueType  # 34
 Nothing was appended.
 """
 CONDITION_FAILED: ErrorReason.ValueType  # 35
-"""An operation with the subject of a condition has an index above unchanged_since. The metadata have the subject and its last index.
-Nothing was appended.
+"""An operation that a condition selects has an index above unchanged_since. The metadata have its subject and its index. For a condition
+on one subject, it is the last such operation. Nothing was appended.
 """
 CONDITION_TOO_OLD: ErrorReason.ValueType  # 36
 """The history does not reach back to unchanged_since, and first_index in the metadata is where it begins. Nothing was appended."""
@@ -219,7 +219,7 @@ the cluster is not set up for erasure or schedules, or a consumer has no room fo
 NO_SUCH_CONSUMER: ErrorReason.ValueType  # 39
 """No consumer has this name. Nothing was changed."""
 CONSUMER_DIFFERS: ErrorReason.ValueType  # 40
-"""The consumer exists with another order or filter, or with a longer delay. Nothing was changed."""
+"""The consumer exists with another order, filter or tags, or with a longer delay. Nothing was changed."""
 TOO_MANY_CONSUMERS: ErrorReason.ValueType  # 41
 """The cluster or the owner has the maximum number of consumers. Nothing was changed."""
 Global___ErrorReason: _TypeAlias = ErrorReason  # noqa: Y015

@@ -81,6 +81,7 @@ class LoggedOperation(_message.Message):
     ERASED_FIELD_NUMBER: _builtins.int
     EXPIRED_OPERATIONS_FIELD_NUMBER: _builtins.int
     DERIVED_ID_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     term: _builtins.int
     data: _builtins.bytes
@@ -116,6 +117,10 @@ class LoggedOperation(_message.Message):
     """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def tags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """In byte order. A stub keeps them. The setting of a schedule has those of its future operation, but matches no filter by them."""
+
     def __init__(
         self,
         *,
@@ -133,10 +138,11 @@ class LoggedOperation(_message.Message):
         erased: _builtins.bool = ...,
         expired_operations: _builtins.int = ...,
         derived_id: _builtins.str = ...,
+        tags: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "derived_id", b"derived_id", "erased", b"erased", "expired_operations", b"expired_operations", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "derived_id", b"derived_id", "erased", b"erased", "expired_operations", b"expired_operations", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "tags", b"tags", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -160,6 +166,8 @@ class WatchRequest(_message.Message):
     EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
     EXPIRY_CHECKSUM_FIELD_NUMBER: _builtins.int
     WITH_HOLES_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
+    UNTIL_MICROS_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     """0 means 1. Must be 0 if resume_token is set."""
     until_current: _builtins.bool
@@ -196,12 +204,18 @@ class WatchRequest(_message.Message):
     expiry_checksum: _builtins.int
     with_holes: _builtins.bool
     """For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index."""
+    until_micros: _builtins.int
+    """As in ReadRequest. Only with until_current."""
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty."""
 
     @_builtins.property
     def subject_prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def tags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """As in ReadRequest."""
+
     def __init__(
         self,
         *,
@@ -219,14 +233,21 @@ class WatchRequest(_message.Message):
         expired_through: _builtins.int | None = ...,
         expiry_checksum: _builtins.int = ...,
         with_holes: _builtins.bool = ...,
+        tags: _abc.Iterable[_builtins.str] | None = ...,
+        until_micros: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "expired_through", b"expired_through"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "_until_micros", b"_until_micros", "expired_through", b"expired_through", "until_micros", b"until_micros"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "allow_stale", b"allow_stale", "archiver", b"archiver", "expired_through", b"expired_through", "expiry_checksum", b"expiry_checksum", "feature_level_max", b"feature_level_max", "from_index", b"from_index", "keep_alive", b"keep_alive", "resume_token", b"resume_token", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "until_current", b"until_current", "with_holes", b"with_holes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "_until_micros", b"_until_micros", "allow_stale", b"allow_stale", "archiver", b"archiver", "expired_through", b"expired_through", "expiry_checksum", b"expiry_checksum", "feature_level_max", b"feature_level_max", "from_index", b"from_index", "keep_alive", b"keep_alive", "resume_token", b"resume_token", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "tags", b"tags", "until_current", b"until_current", "until_micros", b"until_micros", "with_holes", b"with_holes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__expired_through: _TypeAlias = _typing.Literal["expired_through"]  # noqa: Y015
     _WhichOneofArgType__expired_through: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through"]  # noqa: Y015
+    _WhichOneofReturnType__until_micros: _TypeAlias = _typing.Literal["until_micros"]  # noqa: Y015
+    _WhichOneofArgType__until_micros: _TypeAlias = _typing.Literal["_until_micros", b"_until_micros"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__expired_through) -> _WhichOneofReturnType__expired_through | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__until_micros) -> _WhichOneofReturnType__until_micros | None: ...
 
 Global___WatchRequest: _TypeAlias = WatchRequest  # noqa: Y015
 
@@ -332,6 +353,8 @@ class ReadRequest(_message.Message):
     SKIP_EXPIRED_FIELD_NUMBER: _builtins.int
     EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
     EXPIRY_CHECKSUM_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
+    UNTIL_MICROS_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     """0 means 1."""
     to_index: _builtins.int
@@ -356,12 +379,24 @@ class ReadRequest(_message.Message):
     """With expired_through: expiry_checksum of the same response, or 0. The call then also fails at operations below that index which
     another rule has expired since.
     """
+    until_micros: _builtins.int
+    """End before the first operation at or after this Unix time in microseconds, unless the range ends earlier. A server that ignores this
+    field can be told by the time of an operation.
+    """
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty."""
 
     @_builtins.property
     def subject_prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def tags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Only operations that have all tags of any of these alternatives, each of which has its tags joined by commas: ["a,b", "c"] selects the
+        operations with both a and b, and those with c. Up to 64, none empty. With subjects or prefixes, both parts have to match.
+
+        A server without tags ignores this field. A client can tell, because it gets an operation without tags.
+        """
+
     def __init__(
         self,
         *,
@@ -376,14 +411,21 @@ class ReadRequest(_message.Message):
         skip_expired: _builtins.bool = ...,
         expired_through: _builtins.int | None = ...,
         expiry_checksum: _builtins.int = ...,
+        tags: _abc.Iterable[_builtins.str] | None = ...,
+        until_micros: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "expired_through", b"expired_through"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "_until_micros", b"_until_micros", "expired_through", b"expired_through", "until_micros", b"until_micros"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "allow_stale", b"allow_stale", "expired_through", b"expired_through", "expiry_checksum", b"expiry_checksum", "from_index", b"from_index", "last", b"last", "limit", b"limit", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "to_index", b"to_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "_until_micros", b"_until_micros", "allow_stale", b"allow_stale", "expired_through", b"expired_through", "expiry_checksum", b"expiry_checksum", "from_index", b"from_index", "last", b"last", "limit", b"limit", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "tags", b"tags", "to_index", b"to_index", "until_micros", b"until_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__expired_through: _TypeAlias = _typing.Literal["expired_through"]  # noqa: Y015
     _WhichOneofArgType__expired_through: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through"]  # noqa: Y015
+    _WhichOneofReturnType__until_micros: _TypeAlias = _typing.Literal["until_micros"]  # noqa: Y015
+    _WhichOneofArgType__until_micros: _TypeAlias = _typing.Literal["_until_micros", b"_until_micros"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__expired_through) -> _WhichOneofReturnType__expired_through | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__until_micros) -> _WhichOneofReturnType__until_micros | None: ...
 
 Global___ReadRequest: _TypeAlias = ReadRequest  # noqa: Y015
 
@@ -490,8 +532,8 @@ class ReadOutcome(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     DETAILS_FIELD_NUMBER: _builtins.int
     needs_stream: _builtins.bool
-    """Repeat this read with Read. Its result is long or did not fit beside the others, or it has no subjects, or it has subject_prefixes or
-    since_micros.
+    """Repeat this read with Read. Its result is long or did not fit beside the others, or it has a time, or it has neither tags nor only
+    exact subjects.
     """
     code: _builtins.int
     """The gRPC code, the message and the details of the error that Read would have returned."""

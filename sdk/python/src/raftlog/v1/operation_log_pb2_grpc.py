@@ -85,7 +85,7 @@ class OperationLogServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ReadMany(self, request, context):
-        """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+        """Serves several short reads of subjects or tags in one call, which costs much less than a Read for each. The reads are independent of each other,
         and linearizable. If a proxy does not pass the call, use Read.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -51,7 +51,7 @@ class OperationLogStub:
     Read: _grpc.UnaryStreamMultiCallable[_operation_log_pb2.ReadRequest, _operation_log_pb2.ReadResponse]
     """Sends a range of committed operations, in one or more messages."""
     ReadMany: _grpc.UnaryUnaryMultiCallable[_operation_log_pb2.ReadManyRequest, _operation_log_pb2.ReadManyResponse]
-    """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+    """Serves several short reads of subjects or tags in one call, which costs much less than a Read for each. The reads are independent of each other,
     and linearizable. If a proxy does not pass the call, use Read.
     """
     ListSubjects: _grpc.UnaryUnaryMultiCallable[_operation_log_pb2.ListSubjectsRequest, _operation_log_pb2.ListSubjectsResponse]
@@ -82,7 +82,7 @@ class OperationLogAsyncStub(OperationLogStub):
     Read: _aio.UnaryStreamMultiCallable[_operation_log_pb2.ReadRequest, _operation_log_pb2.ReadResponse]  # type: ignore[assignment]
     """Sends a range of committed operations, in one or more messages."""
     ReadMany: _aio.UnaryUnaryMultiCallable[_operation_log_pb2.ReadManyRequest, _operation_log_pb2.ReadManyResponse]  # type: ignore[assignment]
-    """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+    """Serves several short reads of subjects or tags in one call, which costs much less than a Read for each. The reads are independent of each other,
     and linearizable. If a proxy does not pass the call, use Read.
     """
     ListSubjects: _aio.UnaryUnaryMultiCallable[_operation_log_pb2.ListSubjectsRequest, _operation_log_pb2.ListSubjectsResponse]  # type: ignore[assignment]
@@ -128,7 +128,7 @@ class OperationLogServicer(metaclass=_abc_1.ABCMeta):
         request: _operation_log_pb2.ReadManyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_operation_log_pb2.ReadManyResponse, _abc.Awaitable[_operation_log_pb2.ReadManyResponse]]:
-        """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+        """Serves several short reads of subjects or tags in one call, which costs much less than a Read for each. The reads are independent of each other,
         and linearizable. If a proxy does not pass the call, use Read.
         """
 

@@ -522,7 +522,7 @@ class AppendRequest(_message.Message):
     wait_for: Global___WaitFor.ValueType
     @_builtins.property
     def submissions(self) -> _containers.RepeatedCompositeFieldContainer[Global___AppendSubmission]:
-        """1 to 1,024, independent of each other; at most 4 MiB of data, subjects and headers in all."""
+        """1 to 1,024, independent of each other; at most 4 MiB of data, subjects, tags and headers in all."""
 
     def __init__(
         self,
@@ -558,7 +558,7 @@ class AppendSubmission(_message.Message):
     """
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___NewOperation]:
-        """1 to 1,024; at most 1 MiB with subjects and headers."""
+        """1 to 1,024; at most 1 MiB with subjects, tags and headers."""
 
     @_builtins.property
     def conditions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Condition]:
@@ -584,8 +584,8 @@ Global___AppendSubmission: _TypeAlias = AppendSubmission  # noqa: Y015
 class NewOperation(_message.Message):
     """An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "_" and "-".
 
-    To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
-    headers. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
+    To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers and tags are the
+    future ones. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
     "schedules" in error_metadata.
     """
 
@@ -622,7 +622,11 @@ class NewOperation(_message.Message):
     """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """Up to 32 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters."""
+        """Up to 32 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
+
+        The further pair "$tags" is no header, but has the operation's tags, joined by commas: "student:7,course:1". There are 1 to 32, each
+        with 1 to 128 bytes and without control characters. A server without tags refuses this pair, whereas it would drop an unknown field.
+        """
 
     def __init__(
         self,
@@ -641,24 +645,44 @@ Global___NewOperation: _TypeAlias = NewOperation  # noqa: Y015
 
 @_typing.final
 class Condition(_message.Message):
-    """Holds if no operation with the subject has an index above unchanged_since."""
+    """Holds if no operation that it selects has an index above unchanged_since. It has one of three: subject; or any of subjects, prefixes
+    and tags, which select as the filter of a read does; or all. A server that lacks the last two refuses them, because subject is empty.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
     SUBJECT_FIELD_NUMBER: _builtins.int
     UNCHANGED_SINCE_FIELD_NUMBER: _builtins.int
+    SUBJECTS_FIELD_NUMBER: _builtins.int
+    PREFIXES_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
+    ALL_FIELD_NUMBER: _builtins.int
     subject: _builtins.str
     unchanged_since: _builtins.int
-    """The index through which the client has read the subject. 0: the subject was never used."""
+    """The index through which the client has read these operations: searched_through. 0: there is no such operation."""
+    all: _builtins.bool
+    """Selects whatever a read without a filter returns."""
+    @_builtins.property
+    def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The conditions of a submission have up to 64 subjects and prefixes in these fields, and up to 64 alternatives of tags."""
+
+    @_builtins.property
+    def prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def tags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
         subject: _builtins.str = ...,
         unchanged_since: _builtins.int = ...,
+        subjects: _abc.Iterable[_builtins.str] | None = ...,
+        prefixes: _abc.Iterable[_builtins.str] | None = ...,
+        tags: _abc.Iterable[_builtins.str] | None = ...,
+        all: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["subject", b"subject", "unchanged_since", b"unchanged_since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all", b"all", "prefixes", b"prefixes", "subject", b"subject", "subjects", b"subjects", "tags", b"tags", "unchanged_since", b"unchanged_since"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -223,6 +223,7 @@ class HistoryQuestion(_message.Message):
     TO_INDEX_FIELD_NUMBER: _builtins.int
     FILTER_FIELD_NUMBER: _builtins.int
     SUBJECT_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
     OPERATIONS_BYTES_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     SINCE_MICROS_FIELD_NUMBER: _builtins.int
@@ -255,6 +256,10 @@ class HistoryQuestion(_message.Message):
     @_builtins.property
     def filter(self) -> _consumers_pb2.ConsumerFilter: ...
     @_builtins.property
+    def tags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Of that selection, only the operations that match these tags, as in ReadRequest."""
+
+    @_builtins.property
     def erasure_range(self) -> _erasures_pb2.EraseRequest:
         """The range of this erasure, as HistoryPart.range. Selection and indexes do not matter."""
 
@@ -281,6 +286,7 @@ class HistoryQuestion(_message.Message):
         to_index: _builtins.int = ...,
         filter: _consumers_pb2.ConsumerFilter | None = ...,
         subject: _builtins.str = ...,
+        tags: _abc.Iterable[_builtins.str] | None = ...,
         operations_bytes: _builtins.int = ...,
         count: _builtins.bool = ...,
         since_micros: _builtins.int = ...,
@@ -295,7 +301,7 @@ class HistoryQuestion(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "old_imports", b"old_imports", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted", "withdrawn_settings", b"withdrawn_settings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "from_index", b"from_index", "old_imports", b"old_imports", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted", "withdrawn_settings", b"withdrawn_settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "from_index", b"from_index", "old_imports", b"old_imports", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "tags", b"tags", "to_index", b"to_index", "wanted", b"wanted", "withdrawn_settings", b"withdrawn_settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_selection: _TypeAlias = _typing.Literal["filter", "subject"]  # noqa: Y015
     _WhichOneofArgType_selection: _TypeAlias = _typing.Literal["selection", b"selection"]  # noqa: Y015
@@ -870,13 +876,18 @@ class LookUpSubjectsRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     THROUGH_FIELD_NUMBER: _builtins.int
     CONDITIONS_FIELD_NUMBER: _builtins.int
+    FILTERS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """A replicator of another cluster refuses the call."""
     through: _builtins.int
     """The search has to reach at least this operation."""
     @_builtins.property
     def conditions(self) -> _containers.RepeatedCompositeFieldContainer[_operations_pb2.Condition]:
-        """At most 4,096."""
+        """Each has a subject. At most 4,096, together with the filters."""
+
+    @_builtins.property
+    def filters(self) -> _containers.RepeatedCompositeFieldContainer[_operations_pb2.Condition]:
+        """Each has tags or prefixes."""
 
     def __init__(
         self,
@@ -884,10 +895,11 @@ class LookUpSubjectsRequest(_message.Message):
         cluster_id: _builtins.int = ...,
         through: _builtins.int = ...,
         conditions: _abc.Iterable[_operations_pb2.Condition] | None = ...,
+        filters: _abc.Iterable[_operations_pb2.Condition] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "conditions", b"conditions", "through", b"through"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "conditions", b"conditions", "filters", b"filters", "through", b"through"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -901,6 +913,7 @@ class LookUpSubjectsResponse(_message.Message):
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
     SEARCHED_THROUGH_FIELD_NUMBER: _builtins.int
     EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    FILTERS_FIELD_NUMBER: _builtins.int
     first_index: _builtins.int
     """The committed operations that were searched, inclusive. Earlier operations were dropped."""
     searched_through: _builtins.int
@@ -912,6 +925,10 @@ class LookUpSubjectsResponse(_message.Message):
     def expired_through(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """For each condition, the cutoff of its subject, or 0. Empty if nothing has expired."""
 
+    @_builtins.property
+    def filters(self) -> _containers.RepeatedCompositeFieldContainer[Global___SearchedFilter]:
+        """One for each filter."""
+
     def __init__(
         self,
         *,
@@ -919,14 +936,51 @@ class LookUpSubjectsResponse(_message.Message):
         first_index: _builtins.int = ...,
         searched_through: _builtins.int = ...,
         expired_through: _abc.Iterable[_builtins.int] | None = ...,
+        filters: _abc.Iterable[Global___SearchedFilter] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["expired_through", b"expired_through", "first_index", b"first_index", "last_indexes", b"last_indexes", "searched_through", b"searched_through"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expired_through", b"expired_through", "filters", b"filters", "first_index", b"first_index", "last_indexes", b"last_indexes", "searched_through", b"searched_through"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___LookUpSubjectsResponse: _TypeAlias = LookUpSubjectsResponse  # noqa: Y015
+
+@_typing.final
+class SearchedFilter(_message.Message):
+    """The search for a filter goes forward from unchanged_since, and ends at the first match, or when its time is up."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SEARCHED_THROUGH_FIELD_NUMBER: _builtins.int
+    MATCH_SUBJECT_FIELD_NUMBER: _builtins.int
+    FIRST_INDEX_FIELD_NUMBER: _builtins.int
+    EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    searched_through: _builtins.int
+    """No operation from first_index up to here matches."""
+    match_subject: _builtins.str
+    """Present if the next operation matches: its subject."""
+    first_index: _builtins.int
+    """The first operation that was searched. Earlier operations were dropped."""
+    expired_through: _builtins.int
+    """The highest cutoff that the filter overlaps, or 0."""
+    def __init__(
+        self,
+        *,
+        searched_through: _builtins.int = ...,
+        match_subject: _builtins.str | None = ...,
+        first_index: _builtins.int = ...,
+        expired_through: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_match_subject", b"_match_subject", "match_subject", b"match_subject"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_match_subject", b"_match_subject", "expired_through", b"expired_through", "first_index", b"first_index", "match_subject", b"match_subject", "searched_through", b"searched_through"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__match_subject: _TypeAlias = _typing.Literal["match_subject"]  # noqa: Y015
+    _WhichOneofArgType__match_subject: _TypeAlias = _typing.Literal["_match_subject", b"_match_subject"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__match_subject) -> _WhichOneofReturnType__match_subject | None: ...
+
+Global___SearchedFilter: _TypeAlias = SearchedFilter  # noqa: Y015
 
 @_typing.final
 class ReplicateLogRequest(_message.Message):

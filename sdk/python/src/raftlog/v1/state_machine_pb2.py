@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eraftlog/v1/state_machine.proto\x12\nraftlog.v1\"u\n\x0c\x41pplyRequest\x12\'\n\x05hello\x18\x01 \x01(\x0b\x32\x16.raftlog.v1.ApplyHelloH\x00\x12\x31\n\noperations\x18\x02 \x01(\x0b\x32\x1b.raftlog.v1.ApplyOperationsH\x00\x42\t\n\x07message\"H\n\nApplyHello\x12\x18\n\x10protocol_version\x18\x01 \x01(\r\x12\x12\n\ncluster_id\x18\x02 \x01(\x06\x12\x0c\n\x04node\x18\x03 \x01(\r\"C\n\x0f\x41pplyOperations\x12\x30\n\noperations\x18\x01 \x03(\x0b\x32\x1c.raftlog.v1.AppliedOperation\"\x94\x02\n\x10\x41ppliedOperation\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x0f\n\x07subject\x18\x04 \x01(\t\x12:\n\x07headers\x18\x05 \x03(\x0b\x32).raftlog.v1.AppliedOperation.HeadersEntry\x12\x13\n\x0btime_micros\x18\x06 \x01(\x04\x12\x11\n\tsubmitter\x18\x07 \x01(\t\x12\x1c\n\x14submission_continues\x18\x08 \x01(\x08\x12\x12\n\nderived_id\x18\t \x01(\t\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xa1\x01\n\rApplyResponse\x12-\n\x08position\x18\x01 \x01(\x0b\x32\x19.raftlog.v1.ApplyPositionH\x00\x12+\n\x07results\x18\x02 \x01(\x0b\x32\x18.raftlog.v1.ApplyResultsH\x00\x12)\n\x06\x66\x61iled\x18\x03 \x01(\x0b\x32\x17.raftlog.v1.ApplyFailedH\x00\x42\t\n\x07message\"\xd5\x01\n\rApplyPosition\x12\x18\n\x10protocol_version\x18\x01 \x01(\r\x12\x15\n\rapplied_index\x18\x02 \x01(\x04\x12\x12\n\ncluster_id\x18\x03 \x01(\x06\x12\x1a\n\x12results_may_differ\x18\x04 \x01(\x08\x12\x16\n\x0ewake_at_micros\x18\x05 \x01(\x04\x12\x13\n\x0blast_output\x18\x06 \x01(\x04\x12\x16\n\x0e\x64ropped_fields\x18\x07 \x03(\t\x12\x1e\n\x16\x64iffering_output_index\x18\x08 \x01(\x04\"\x83\x01\n\x0c\x41pplyResults\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x0f\n\x07results\x18\x02 \x03(\x0c\x12\x16\n\x0ewake_at_micros\x18\x03 \x01(\x04\x12\x13\n\x0blast_output\x18\x04 \x01(\x04\x12\x1e\n\x16\x64iffering_output_index\x18\x05 \x01(\x04\"-\n\x0b\x41pplyFailed\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07message\x18\x02 \x01(\t\"\x1d\n\x1bStateMachineSnapshotRequest\"C\n\x1cStateMachineSnapshotResponse\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"X\n\x0eRestoreRequest\x12+\n\x06header\x18\x01 \x01(\x0b\x32\x19.raftlog.v1.RestoreHeaderH\x00\x12\x0e\n\x04\x64\x61ta\x18\x02 \x01(\x0cH\x00\x42\t\n\x07message\"H\n\rRestoreHeader\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x12\n\ncluster_id\x18\x02 \x01(\x06\x12\x0c\n\x04size\x18\x03 \x01(\x04\"\x11\n\x0fRestoreResponse\")\n\x18StateMachineQueryRequest\x12\r\n\x05query\x18\x01 \x01(\x0c\"B\n\x19StateMachineQueryResponse\x12\x0e\n\x06result\x18\x01 \x01(\x0c\x12\x15\n\rapplied_index\x18\x02 \x01(\x04\"+\n\x1aStateMachineOutputsRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\x04\"N\n\x1bStateMachineOutputsResponse\x12/\n\x07outputs\x18\x01 \x03(\x0b\x32\x1e.raftlog.v1.StateMachineOutput\"\xb0\x01\n\x12StateMachineOutput\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12<\n\x07headers\x18\x03 \x03(\x0b\x32+.raftlog.v1.StateMachineOutput.HeadersEntry\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32\xa9\x03\n\x0cStateMachine\x12@\n\x05\x41pply\x12\x18.raftlog.v1.ApplyRequest\x1a\x19.raftlog.v1.ApplyResponse(\x01\x30\x01\x12_\n\x08Snapshot\x12\'.raftlog.v1.StateMachineSnapshotRequest\x1a(.raftlog.v1.StateMachineSnapshotResponse0\x01\x12\x44\n\x07Restore\x12\x1a.raftlog.v1.RestoreRequest\x1a\x1b.raftlog.v1.RestoreResponse(\x01\x12T\n\x05Query\x12$.raftlog.v1.StateMachineQueryRequest\x1a%.raftlog.v1.StateMachineQueryResponse\x12Z\n\x07Outputs\x12&.raftlog.v1.StateMachineOutputsRequest\x1a\'.raftlog.v1.StateMachineOutputsResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eraftlog/v1/state_machine.proto\x12\nraftlog.v1\"u\n\x0c\x41pplyRequest\x12\'\n\x05hello\x18\x01 \x01(\x0b\x32\x16.raftlog.v1.ApplyHelloH\x00\x12\x31\n\noperations\x18\x02 \x01(\x0b\x32\x1b.raftlog.v1.ApplyOperationsH\x00\x42\t\n\x07message\"H\n\nApplyHello\x12\x18\n\x10protocol_version\x18\x01 \x01(\r\x12\x12\n\ncluster_id\x18\x02 \x01(\x06\x12\x0c\n\x04node\x18\x03 \x01(\r\"C\n\x0f\x41pplyOperations\x12\x30\n\noperations\x18\x01 \x03(\x0b\x32\x1c.raftlog.v1.AppliedOperation\"\xa2\x02\n\x10\x41ppliedOperation\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x0f\n\x07subject\x18\x04 \x01(\t\x12:\n\x07headers\x18\x05 \x03(\x0b\x32).raftlog.v1.AppliedOperation.HeadersEntry\x12\x13\n\x0btime_micros\x18\x06 \x01(\x04\x12\x11\n\tsubmitter\x18\x07 \x01(\t\x12\x1c\n\x14submission_continues\x18\x08 \x01(\x08\x12\x12\n\nderived_id\x18\t \x01(\t\x12\x0c\n\x04tags\x18\n \x03(\t\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xa1\x01\n\rApplyResponse\x12-\n\x08position\x18\x01 \x01(\x0b\x32\x19.raftlog.v1.ApplyPositionH\x00\x12+\n\x07results\x18\x02 \x01(\x0b\x32\x18.raftlog.v1.ApplyResultsH\x00\x12)\n\x06\x66\x61iled\x18\x03 \x01(\x0b\x32\x17.raftlog.v1.ApplyFailedH\x00\x42\t\n\x07message\"\xd5\x01\n\rApplyPosition\x12\x18\n\x10protocol_version\x18\x01 \x01(\r\x12\x15\n\rapplied_index\x18\x02 \x01(\x04\x12\x12\n\ncluster_id\x18\x03 \x01(\x06\x12\x1a\n\x12results_may_differ\x18\x04 \x01(\x08\x12\x16\n\x0ewake_at_micros\x18\x05 \x01(\x04\x12\x13\n\x0blast_output\x18\x06 \x01(\x04\x12\x16\n\x0e\x64ropped_fields\x18\x07 \x03(\t\x12\x1e\n\x16\x64iffering_output_index\x18\x08 \x01(\x04\"\x83\x01\n\x0c\x41pplyResults\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x0f\n\x07results\x18\x02 \x03(\x0c\x12\x16\n\x0ewake_at_micros\x18\x03 \x01(\x04\x12\x13\n\x0blast_output\x18\x04 \x01(\x04\x12\x1e\n\x16\x64iffering_output_index\x18\x05 \x01(\x04\"-\n\x0b\x41pplyFailed\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07message\x18\x02 \x01(\t\"\x1d\n\x1bStateMachineSnapshotRequest\"C\n\x1cStateMachineSnapshotResponse\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"X\n\x0eRestoreRequest\x12+\n\x06header\x18\x01 \x01(\x0b\x32\x19.raftlog.v1.RestoreHeaderH\x00\x12\x0e\n\x04\x64\x61ta\x18\x02 \x01(\x0cH\x00\x42\t\n\x07message\"H\n\rRestoreHeader\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x12\n\ncluster_id\x18\x02 \x01(\x06\x12\x0c\n\x04size\x18\x03 \x01(\x04\"\x11\n\x0fRestoreResponse\")\n\x18StateMachineQueryRequest\x12\r\n\x05query\x18\x01 \x01(\x0c\"B\n\x19StateMachineQueryResponse\x12\x0e\n\x06result\x18\x01 \x01(\x0c\x12\x15\n\rapplied_index\x18\x02 \x01(\x04\"+\n\x1aStateMachineOutputsRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\x04\"N\n\x1bStateMachineOutputsResponse\x12/\n\x07outputs\x18\x01 \x03(\x0b\x32\x1e.raftlog.v1.StateMachineOutput\"\xb0\x01\n\x12StateMachineOutput\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12<\n\x07headers\x18\x03 \x03(\x0b\x32+.raftlog.v1.StateMachineOutput.HeadersEntry\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32\xa9\x03\n\x0cStateMachine\x12@\n\x05\x41pply\x12\x18.raftlog.v1.ApplyRequest\x1a\x19.raftlog.v1.ApplyResponse(\x01\x30\x01\x12_\n\x08Snapshot\x12\'.raftlog.v1.StateMachineSnapshotRequest\x1a(.raftlog.v1.StateMachineSnapshotResponse0\x01\x12\x44\n\x07Restore\x12\x1a.raftlog.v1.RestoreRequest\x1a\x1b.raftlog.v1.RestoreResponse(\x01\x12T\n\x05Query\x12$.raftlog.v1.StateMachineQueryRequest\x1a%.raftlog.v1.StateMachineQueryResponse\x12Z\n\x07Outputs\x12&.raftlog.v1.StateMachineOutputsRequest\x1a\'.raftlog.v1.StateMachineOutputsResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftlog.v1.state_machine_pb2', globals())
@@ -32,39 +32,39 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _APPLYOPERATIONS._serialized_start=239
   _APPLYOPERATIONS._serialized_end=306
   _APPLIEDOPERATION._serialized_start=309
-  _APPLIEDOPERATION._serialized_end=585
-  _APPLIEDOPERATION_HEADERSENTRY._serialized_start=539
-  _APPLIEDOPERATION_HEADERSENTRY._serialized_end=585
-  _APPLYRESPONSE._serialized_start=588
-  _APPLYRESPONSE._serialized_end=749
-  _APPLYPOSITION._serialized_start=752
-  _APPLYPOSITION._serialized_end=965
-  _APPLYRESULTS._serialized_start=968
-  _APPLYRESULTS._serialized_end=1099
-  _APPLYFAILED._serialized_start=1101
-  _APPLYFAILED._serialized_end=1146
-  _STATEMACHINESNAPSHOTREQUEST._serialized_start=1148
-  _STATEMACHINESNAPSHOTREQUEST._serialized_end=1177
-  _STATEMACHINESNAPSHOTRESPONSE._serialized_start=1179
-  _STATEMACHINESNAPSHOTRESPONSE._serialized_end=1246
-  _RESTOREREQUEST._serialized_start=1248
-  _RESTOREREQUEST._serialized_end=1336
-  _RESTOREHEADER._serialized_start=1338
-  _RESTOREHEADER._serialized_end=1410
-  _RESTORERESPONSE._serialized_start=1412
-  _RESTORERESPONSE._serialized_end=1429
-  _STATEMACHINEQUERYREQUEST._serialized_start=1431
-  _STATEMACHINEQUERYREQUEST._serialized_end=1472
-  _STATEMACHINEQUERYRESPONSE._serialized_start=1474
-  _STATEMACHINEQUERYRESPONSE._serialized_end=1540
-  _STATEMACHINEOUTPUTSREQUEST._serialized_start=1542
-  _STATEMACHINEOUTPUTSREQUEST._serialized_end=1585
-  _STATEMACHINEOUTPUTSRESPONSE._serialized_start=1587
-  _STATEMACHINEOUTPUTSRESPONSE._serialized_end=1665
-  _STATEMACHINEOUTPUT._serialized_start=1668
-  _STATEMACHINEOUTPUT._serialized_end=1844
-  _STATEMACHINEOUTPUT_HEADERSENTRY._serialized_start=539
-  _STATEMACHINEOUTPUT_HEADERSENTRY._serialized_end=585
-  _STATEMACHINE._serialized_start=1847
-  _STATEMACHINE._serialized_end=2272
+  _APPLIEDOPERATION._serialized_end=599
+  _APPLIEDOPERATION_HEADERSENTRY._serialized_start=553
+  _APPLIEDOPERATION_HEADERSENTRY._serialized_end=599
+  _APPLYRESPONSE._serialized_start=602
+  _APPLYRESPONSE._serialized_end=763
+  _APPLYPOSITION._serialized_start=766
+  _APPLYPOSITION._serialized_end=979
+  _APPLYRESULTS._serialized_start=982
+  _APPLYRESULTS._serialized_end=1113
+  _APPLYFAILED._serialized_start=1115
+  _APPLYFAILED._serialized_end=1160
+  _STATEMACHINESNAPSHOTREQUEST._serialized_start=1162
+  _STATEMACHINESNAPSHOTREQUEST._serialized_end=1191
+  _STATEMACHINESNAPSHOTRESPONSE._serialized_start=1193
+  _STATEMACHINESNAPSHOTRESPONSE._serialized_end=1260
+  _RESTOREREQUEST._serialized_start=1262
+  _RESTOREREQUEST._serialized_end=1350
+  _RESTOREHEADER._serialized_start=1352
+  _RESTOREHEADER._serialized_end=1424
+  _RESTORERESPONSE._serialized_start=1426
+  _RESTORERESPONSE._serialized_end=1443
+  _STATEMACHINEQUERYREQUEST._serialized_start=1445
+  _STATEMACHINEQUERYREQUEST._serialized_end=1486
+  _STATEMACHINEQUERYRESPONSE._serialized_start=1488
+  _STATEMACHINEQUERYRESPONSE._serialized_end=1554
+  _STATEMACHINEOUTPUTSREQUEST._serialized_start=1556
+  _STATEMACHINEOUTPUTSREQUEST._serialized_end=1599
+  _STATEMACHINEOUTPUTSRESPONSE._serialized_start=1601
+  _STATEMACHINEOUTPUTSRESPONSE._serialized_end=1679
+  _STATEMACHINEOUTPUT._serialized_start=1682
+  _STATEMACHINEOUTPUT._serialized_end=1858
+  _STATEMACHINEOUTPUT_HEADERSENTRY._serialized_start=553
+  _STATEMACHINEOUTPUT_HEADERSENTRY._serialized_end=599
+  _STATEMACHINE._serialized_start=1861
+  _STATEMACHINE._serialized_end=2286
 # @@protoc_insertion_point(module_scope)

@@ -129,6 +129,7 @@ class AppliedOperation(_message.Message):
     SUBMITTER_FIELD_NUMBER: _builtins.int
     SUBMISSION_CONTINUES_FIELD_NUMBER: _builtins.int
     DERIVED_ID_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     term: _builtins.int
     data: _builtins.bytes
@@ -144,6 +145,10 @@ class AppliedOperation(_message.Message):
     """As in LoggedOperation. If it is not empty, it takes the place of index and time in the cause of an output."""
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def tags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """In byte order."""
+
     def __init__(
         self,
         *,
@@ -156,10 +161,11 @@ class AppliedOperation(_message.Message):
         submitter: _builtins.str = ...,
         submission_continues: _builtins.bool = ...,
         derived_id: _builtins.str = ...,
+        tags: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "derived_id", b"derived_id", "headers", b"headers", "index", b"index", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "derived_id", b"derived_id", "headers", b"headers", "index", b"index", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "tags", b"tags", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -558,7 +564,9 @@ class StateMachineOutput(_message.Message):
     """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """At most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters."""
+        """At most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters. The further
+        pair "$tags" has the tags, as in NewOperation.
+        """
 
     def __init__(
         self,
