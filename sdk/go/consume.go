@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"raftlog.io/sdk/go/internal/tags"
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
@@ -140,6 +141,9 @@ func (c *Client) Consume(ctx context.Context, name string, settings ConsumerSett
 	}
 	if handler == nil || min(w.concurrency, w.leaseOperations) < 1 || max(w.concurrency, w.leaseOperations) > countMax {
 		problem := fmt.Errorf("it needs a handler, and a concurrency and operations in a lease from 1 to %d", countMax)
+		return invalid("consume", ReasonInvalidRequest, problem)
+	}
+	if problem := tags.CheckAlternatives(settings.Tags); problem != nil {
 		return invalid("consume", ReasonInvalidRequest, problem)
 	}
 	settings.Delay = cmp.Or(w.delay, settings.Delay)

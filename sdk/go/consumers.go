@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"raftlog.io/sdk/go/internal/tags"
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
@@ -68,6 +69,8 @@ type ConsumerSettings struct {
 	// MaxRate limits the operations that all workers together get, retries included: "100/s", "30/m" or "1000/h". By default there is no
 	// limit, and "0/s" removes one.
 	MaxRate string
+	// Tags narrows the operations as in a [Selection]. This cannot be changed later.
+	Tags [][]string
 }
 
 func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerRequest {
@@ -85,6 +88,9 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 	}
 	if s.AllSubjects || len(s.Subjects)+len(s.Prefixes) > 0 {
 		settings.Filter = &raftlogv1.ConsumerFilter{Subjects: s.Subjects, Prefixes: s.Prefixes}
+	}
+	if len(s.Tags) > 0 {
+		settings.Tags = &raftlogv1.ConsumerTags{Alternatives: tags.JoinEach(s.Tags)}
 	}
 	if s.LogOrder {
 		settings.Order = raftlogv1.ConsumerOrder_CONSUMER_ORDER_LOG
@@ -111,6 +117,10 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 	if s.Owner != "" {
 		settings.Owner = &s.Owner
 	}
+	if settings.Tags != nil {
+		// A server that would drop the tags then finds no name.
+		return &raftlogv1.DeclareConsumerRequest{GuardedName: name, Settings: settings, Update: s.Update}
+	}
 	return &raftlogv1.DeclareConsumerRequest{Name: name, Settings: settings, Update: s.Update}
 }
 
@@ -118,6 +128,9 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 //
 // Like the other calls that change a consumer, it may have taken effect if it fails without an answer, and it is safe to repeat.
 func (c *Client) DeclareConsumer(ctx context.Context, name string, settings ConsumerSettings) (*raftlogv1.Consumer, error) {
+	if problem := tags.CheckAlternatives(settings.Tags); problem != nil {
+		return nil, invalid("declare the consumer", ReasonInvalidRequest, problem)
+	}
 	return c.declare(ctx, settings.declaration(name))
 }
 

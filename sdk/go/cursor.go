@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"raftlog.io/sdk/go/internal/tags"
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
@@ -59,6 +60,8 @@ func (c *cursor) readRequest() *raftlogv1.ReadRequest {
 		Limit:           s.Limit,
 		Last:            s.Last,
 		SinceMicros:     s.sinceMicros(),
+		UntilMicros:     s.untilMicros(),
+		Tags:            tags.JoinEach(s.Tags),
 	}
 }
 
@@ -73,6 +76,7 @@ func (c *cursor) watchRequest() *raftlogv1.WatchRequest {
 		SkipExpired:     s.SkipExpired,
 		ExpiredThrough:  c.expiredThrough(),
 		ExpiryChecksum:  s.ExpiryChecksum,
+		Tags:            tags.JoinEach(s.Tags),
 	}
 	if s.ResumeToken == "" {
 		request.FromIndex = s.From

@@ -1,6 +1,6 @@
 // Package raftlog is the client of the Raft Log Replicator. It appends operations to a replicated log, reads and watches them by
-// subject, runs the workers of consumers ([Client.Consume]), and queries the cluster's state machine. To write a state machine, see
-// [raftlog.io/sdk/go/statemachine].
+// subject and by tags, runs commands ([Client.Command]) and the workers of consumers ([Client.Consume]), and queries the cluster's state
+// machine. To write a state machine, see [raftlog.io/sdk/go/statemachine].
 //
 // Create one [Client] with [New], and use it from all goroutines: their appends share requests.
 //

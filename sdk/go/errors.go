@@ -101,15 +101,20 @@ func invalid(action string, reason Reason, problem error) *Error {
 	return &Error{Reason: reason, Outcome: NotAppended, message: message}
 }
 
-// ConditionFailedError means that a subject has changed, and nothing was appended. Read the subject again, and decide again.
+// ConditionFailedError names a newer operation that a condition selects. Nothing was appended. Read again and decide again, as
+// [Client.Command] does.
 type ConditionFailedError struct {
+	// Subject is empty if the operation has none.
 	Subject string
-	// Index is that of the subject's last operation.
+	// Index is that of the operation. For a condition on one subject, it is the last.
 	Index uint64
 }
 
 func (e *ConditionFailedError) Error() string {
-	return fmt.Sprintf("the subject %q has changed, last at index %d", e.Subject, e.Index)
+	if e.Subject == "" {
+		return fmt.Sprintf("a condition selects the newer operation %d", e.Index)
+	}
+	return fmt.Sprintf("the subject %q has changed at index %d", e.Subject, e.Index)
 }
 
 // KeyReusedError means that the idempotency key was used for other operations, and nothing was appended.

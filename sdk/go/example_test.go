@@ -7,6 +7,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -38,32 +39,53 @@ func Example() {
 }
 
 // Read, decide, and append only if nothing has changed meanwhile.
-func ExampleIfUnchanged() {
+func ExampleClient_Command() {
 	client, err := raftlog.New("127.0.0.1:5001")
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer client.Close()
-	ctx := context.Background()
 
-	for {
-		history, err := client.Read(ctx, raftlog.Selection{Subjects: []string{"tickets"}})
-		if err != nil {
-			log.Fatal(err)
+	sell := func(sales []raftlog.Operation) ([]raftlog.NewOperation, error) {
+		if len(sales) >= 100 {
+			return nil, errors.New("sold out")
 		}
-		if len(history.Operations) >= 100 {
-			fmt.Println("sold out")
-			return
+		return []raftlog.NewOperation{{Data: []byte("sold")}}, nil
+	}
+	result, err := client.Command(context.Background(), raftlog.OnSubject("tickets"), sell)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("sold at index", result.FirstIndex)
+}
+
+// A rule about two entities: a course has 30 seats, and a student takes at most 5 courses.
+func ExampleClient_Command_tags() {
+	client, err := raftlog.New("127.0.0.1:5001")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+
+	student, course := "student:7", "course:1"
+	filter := raftlog.Filter{Tags: [][]string{{"type:Enrolled", student}, {"type:Enrolled", course}}}
+	enrol := func(enrolments []raftlog.Operation) ([]raftlog.NewOperation, error) {
+		count := map[string]int{}
+		for _, enrolment := range enrolments {
+			if slices.Contains(enrolment.Tags, student) && slices.Contains(enrolment.Tags, course) {
+				return nil, nil
+			}
+			for _, tag := range enrolment.Tags {
+				count[tag]++
+			}
 		}
-		sale := raftlog.NewOperation{Subject: "tickets", Data: []byte("sold")}
-		_, err = client.Append(ctx, sale, raftlog.IfUnchanged("tickets", history.SearchedThrough))
-		if _, isConflict := errors.AsType[*raftlog.ConditionFailedError](err); isConflict {
-			continue
-		} else if err != nil {
-			log.Fatal(err)
+		if count[course] >= 30 || count[student] >= 5 {
+			return nil, errors.New("the course is full, or the student has five courses")
 		}
-		fmt.Println("ticket", len(history.Operations)+1)
-		return
+		return []raftlog.NewOperation{{Data: []byte("enrolled"), Tags: []string{"type:Enrolled", student, course}}}, nil
+	}
+	if _, err := client.Command(context.Background(), filter, enrol); err != nil {
+		log.Fatal(err)
 	}
 }
 

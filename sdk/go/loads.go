@@ -1,6 +1,6 @@
 package raftlog
 
-// A load is a linearizable read of exact subjects. Its first attempt uses ReadMany, and everything after that uses Read.
+// A load is a linearizable read of exact subjects, or of tags. Its first attempt uses ReadMany, and everything after that uses Read.
 //
 // A lone load is sent at once by its own goroutine. Concurrent loads of a connection join a batch, which is closed before it is sent: a
 // later load could otherwise miss an append. Time limits, retries and the choice of the member stay with each caller.
@@ -83,7 +83,8 @@ type readManyResult struct {
 
 // isLoad leaves out the reads that may succeed without a leader, because a shared call waits for the leader.
 func (s Selection) isLoad() bool {
-	return len(s.Subjects) > 0 && len(s.Prefixes) == 0 && s.sinceMicros() == 0 && s.To == 0 && !s.AllowStale
+	isNarrow := len(s.Tags) > 0 || (len(s.Subjects) > 0 && len(s.Prefixes) == 0)
+	return isNarrow && s.sinceMicros() == 0 && s.Until.IsZero() && s.To == 0 && !s.AllowStale
 }
 
 // usesContextValues reports whether gRPC may take credentials or a trace from the context. A shared call would lose them.

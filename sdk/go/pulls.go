@@ -66,7 +66,7 @@ type pulled struct {
 func (p *pulls) next() *raftlogv1.PullRequest {
 	p.number++
 	return &raftlogv1.PullRequest{
-		Name:              p.declaration.GetName(),
+		Name:              cmp.Or(p.declaration.GetName(), p.declaration.GetGuardedName()),
 		Worker:            p.declaration.GetWorker(),
 		Filter:            p.declaration.GetSettings().GetFilter(),
 		DelayMilliseconds: p.declaration.GetSettings().DelayMilliseconds,

@@ -3,15 +3,11 @@ package raftlog
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
-	"slices"
 	"time"
 
 	"raftlog.io/sdk/go/raftlogv1"
 )
-
-const filtersMax = 64
 
 // An Operation is a committed operation.
 type Operation struct {
@@ -33,6 +29,8 @@ type Operation struct {
 	ResumeToken string
 	// DerivedID is set if a schedule has fired the operation, or a state machine has emitted it. [Delivery.ID] then returns it.
 	DerivedID string
+	// Tags are in byte order. A stub keeps them.
+	Tags []string
 }
 
 // Erased reports whether the operation is a stub: its data are "erased", and its only header is erased: true. An erasure leaves stubs,
@@ -46,6 +44,9 @@ type Selection struct {
 	// Subjects and Prefixes select the operations that have one of these subjects, or a subject that begins with one of these prefixes.
 	// There can be 64 in all, and none may be empty.
 	Subjects, Prefixes []string
+	// Tags selects the operations that have all tags of any of up to 64 alternatives: {{"a", "b"}, {"c"}} means both a and b, or c. With
+	// Subjects or Prefixes, both parts have to match.
+	Tags [][]string
 	// From is the first index; 0 means 1.
 	From uint64
 	// Since starts with the first operation at or after this time, but not before From. If there is none yet, it starts with the next
@@ -68,6 +69,8 @@ type Selection struct {
 
 	// To is the last index; 0 means the end of the log.
 	To uint64
+	// Until ends before the first operation at or after this time, unless To comes earlier.
+	Until time.Time
 	// Limit selects only the first matches, and Last only the last, in ascending order. 0 means all. Only one of them can be set.
 	Limit, Last uint64
 }
@@ -75,7 +78,7 @@ type Selection struct {
 // History is the whole result of a read.
 type History struct {
 	Operations []Operation
-	// SearchedThrough is the index through which the log was read: the argument for [IfUnchanged].
+	// SearchedThrough is the index through which the log was read: the argument for [IfUnchanged] or [IfFilterUnchanged].
 	SearchedThrough uint64
 	// ExpiredThrough is 0 unless operations up to this index may be missing, because they have expired.
 	ExpiredThrough uint64
@@ -102,7 +105,7 @@ type Batch struct {
 // A read with a filter that starts at the beginning, or has Last, leaves out expired operations, and sets [History.ExpiredThrough]. Other
 // reads fail at them with an [*ExpiredError].
 //
-// Concurrent reads of exact subjects share requests, unless the context has outgoing gRPC metadata or the client has [WithDialOptions]
+// Concurrent reads of exact subjects or of tags share requests, unless the context has outgoing gRPC metadata or the client has [WithDialOptions]
 // without [WithSharedReads].
 func (c *Client) Read(ctx context.Context, selection Selection) (History, error) {
 	var history History
@@ -157,14 +160,9 @@ func (c *Client) WatchBatches(ctx context.Context, selection Selection) iter.Seq
 }
 
 func (s Selection) check(isWatch bool) error {
-	filters := slices.Concat(s.Subjects, s.Prefixes)
 	switch {
-	case len(filters) > filtersMax:
-		return fmt.Errorf("there are %d subjects and prefixes: at most %d are allowed", len(filters), filtersMax)
-	case slices.ContainsFunc(filters, func(filter string) bool { return !isText(filter, subjectBytesMax) }):
-		return fmt.Errorf("a subject or prefix must have 1 to %d bytes of UTF-8", subjectBytesMax)
-	case isWatch && (s.To != 0 || s.Limit != 0 || s.Last != 0):
-		return errors.New("only reads can have To, Limit or Last")
+	case isWatch && (s.To != 0 || !s.Until.IsZero() || s.Limit != 0 || s.Last != 0):
+		return errors.New("only reads can have To, Until, Limit or Last")
 	case s.ResumeToken != "" && (!isWatch || s.From != 0 || !s.Since.IsZero()):
 		return errors.New("only watches without From and Since can have a ResumeToken")
 	case s.ResumeToken != "" && !isText(s.ResumeToken, subjectBytesMax):
@@ -172,16 +170,41 @@ func (s Selection) check(isWatch bool) error {
 	case s.Limit != 0 && s.Last != 0:
 		return errors.New("give either Limit or Last")
 	}
-	return nil
+	return s.Filter().check()
 }
 
 func (s Selection) hasFilter() bool {
-	return len(s.Subjects)+len(s.Prefixes) > 0
+	return !s.Filter().isEmpty()
 }
 
-// sinceMicros rounds up, so that no operation before the time is included. It is 0 without a time.
-func (s Selection) sinceMicros() uint64 {
-	return uint64(max(s.Since.Add(time.Microsecond-1).UnixMicro(), 0))
+// sinceMicros is 0 without a time.
+func (s Selection) sinceMicros() uint64 { return firstMicrosAt(s.Since) }
+
+// untilMicros is nil without a time.
+func (s Selection) untilMicros() *uint64 {
+	if s.Until.IsZero() {
+		return nil
+	}
+	return new(firstMicrosAt(s.Until))
+}
+
+// firstMicrosAt returns the first time of the log that is not before t.
+func firstMicrosAt(t time.Time) uint64 {
+	return uint64(max(t.Add(time.Microsecond-1).UnixMicro(), 0))
+}
+
+// ignoredPart names the part of the selection that an operation shows to be unknown to its server, or returns "".
+func (s Selection) ignoredPart(operations []*raftlogv1.LoggedOperation) string {
+	until := s.untilMicros()
+	for _, logged := range operations {
+		switch {
+		case len(s.Tags) > 0 && len(logged.GetTags()) == 0:
+			return "Tags"
+		case until != nil && logged.GetTimeMicros() >= *until:
+			return "Until"
+		}
+	}
+	return ""
 }
 
 func operationOf(logged *raftlogv1.LoggedOperation) Operation {
@@ -196,5 +219,6 @@ func operationOf(logged *raftlogv1.LoggedOperation) Operation {
 		SubmissionContinues: logged.GetSubmissionContinues(),
 		ResumeToken:         logged.GetResumeToken(),
 		DerivedID:           logged.GetDerivedId(),
+		Tags:                logged.GetTags(),
 	}
 }

@@ -59,6 +59,12 @@ func scheduleSubject(subject, name string) string {
 	return schedulePrefix + subject + "#" + strings.ReplaceAll(name, "#", "?")
 }
 
+// scheduleWithoutSubject returns the name if this is the result of scheduleSubject for an empty subject.
+func scheduleWithoutSubject(subject string) (name string, ok bool) {
+	name, ok = strings.CutPrefix(subject, schedulePrefix+"#")
+	return name, ok && !strings.Contains(name, "#")
+}
+
 // A PendingSchedule is a schedule that has neither fired nor been cancelled.
 type PendingSchedule struct {
 	Subject, Name string

@@ -45,6 +45,10 @@ type reader struct {
 func (c *Client) batches(ctx context.Context, selection Selection, isWatch bool) iter.Seq2[Batch, error] {
 	selection.Subjects = slices.Clone(selection.Subjects)
 	selection.Prefixes = slices.Clone(selection.Prefixes)
+	selection.Tags = slices.Clone(selection.Tags)
+	for at, alternative := range selection.Tags {
+		selection.Tags[at] = slices.Clone(alternative)
+	}
 	return func(yield func(Batch, error) bool) {
 		r := reader{client: c, isWatch: isWatch, cursor: newCursor(selection), yield: yield}
 		r.isNewLoad = !isWatch && selection.isLoad() && !c.usesContextValues(ctx)
@@ -184,6 +188,10 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 		}
 		if err != nil {
 			break
+		}
+		if part := r.rest.ignoredPart(message.operations); part != "" {
+			problem := "the server is too old for a selection with " + part + ": upgrade all members"
+			return &failure{class: refused, address: address, reason: ReasonFeatureUnavailable, message: problem}
 		}
 		before := r.cursor
 		batch, problem := r.advance(message, hasLimit)

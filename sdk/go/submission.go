@@ -2,12 +2,14 @@ package raftlog
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
-	"maps"
+	"slices"
 	"time"
 	"unicode/utf8"
 
+	"raftlog.io/sdk/go/internal/tags"
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
@@ -32,6 +34,9 @@ type NewOperation struct {
 	// Headers has up to 32 pairs, with 4 KiB in all. Names consist of a-z, 0-9 and "-",
 	// and values have no control characters.
 	Headers map[string]string
+	// Tags, such as "student:7", let reads, conditions and consumers find the operation. There can be 32, each with 1 to 128 bytes of
+	// UTF-8 without commas and control characters.
+	Tags []string
 }
 
 // A Receipt describes committed operations.
@@ -59,7 +64,26 @@ type AppendOption func(*submission)
 // fails with a [*ConditionFailedError].
 func IfUnchanged(subject string, since uint64) AppendOption {
 	return func(s *submission) {
+		if !isText(subject, subjectBytesMax) {
+			s.problem = fmt.Errorf("the subject of a condition must have 1 to %d bytes of UTF-8", subjectBytesMax)
+		}
 		s.message.Conditions = append(s.message.Conditions, &raftlogv1.Condition{Subject: subject, UnchangedSince: since})
+	}
+}
+
+// IfFilterUnchanged is like [IfUnchanged] for all operations that a filter selects. The filters of an append can have 64 subjects and
+// prefixes, and 64 alternatives of tags, in all. [Client.Command] reads, appends with this condition, and retries.
+func IfFilterUnchanged(filter Filter, since uint64) AppendOption {
+	return func(s *submission) {
+		s.problem = cmp.Or(s.problem, filter.checkGuard())
+		s.message.Conditions = append(s.message.Conditions, filter.condition(since))
+	}
+}
+
+// IfAllUnchanged is like [IfUnchanged] for all operations that a read without a filter returns.
+func IfAllUnchanged(since uint64) AppendOption {
+	return func(s *submission) {
+		s.message.Conditions = append(s.message.Conditions, &raftlogv1.Condition{All: true, UnchangedSince: since})
 	}
 }
 
@@ -90,13 +114,21 @@ type submission struct {
 	message raftlogv1.AppendSubmission
 	// bytes is its share of a request.
 	bytes int
+	// problem is set by an invalid option.
+	problem error
+}
+
+func (s *submission) apply(opts []AppendOption) {
+	for _, option := range opts {
+		option(s)
+	}
 }
 
 // fill checks what could make a shared request fail as a whole: sizes and encodings. The cluster checks the rest for each submission.
 // It copies the operations, because a shared request may outlive the call.
 func (s *submission) fill(operations []NewOperation, opts []AppendOption) error {
-	for _, option := range opts {
-		option(s)
+	if s.apply(opts); s.problem != nil {
+		return s.problem
 	}
 	if len(operations) < 1 || len(operations) > operationsMax {
 		return fmt.Errorf("there are %d operations: give 1 to %d", len(operations), operationsMax)
@@ -108,19 +140,13 @@ func (s *submission) fill(operations []NewOperation, opts []AppendOption) error 
 			return err
 		}
 		s.bytes += size
-		parts += len(operation.Headers)
+		parts += len(operation.Headers) + min(len(operation.Tags), 1)
 	}
 	if s.bytes > submissionBytesMax {
-		return fmt.Errorf("the operations have %d bytes with subjects and headers: at most %d are allowed", s.bytes, submissionBytesMax)
+		return fmt.Errorf("the operations have %d bytes with subjects, tags and headers: at most %d are allowed", s.bytes, submissionBytesMax)
 	}
-	if len(s.message.Conditions) > conditionsMax {
-		return fmt.Errorf("there are %d conditions: at most %d are allowed", len(s.message.Conditions), conditionsMax)
-	}
-	for _, condition := range s.message.Conditions {
-		if !isText(condition.Subject, subjectBytesMax) {
-			return fmt.Errorf("the subject of a condition must have 1 to %d bytes of UTF-8", subjectBytesMax)
-		}
-		s.bytes += len(condition.Subject)
+	if err := s.countConditions(); err != nil {
+		return err
 	}
 	if s.hasKey && !isText(s.message.IdempotencyKey, keyBytesMax) {
 		return fmt.Errorf("the idempotency key must have 1 to %d bytes of UTF-8", keyBytesMax)
@@ -131,8 +157,30 @@ func (s *submission) fill(operations []NewOperation, opts []AppendOption) error 
 		s.message.Operations[at] = &raftlogv1.NewOperation{
 			Data:    bytes.Clone(operation.Data),
 			Subject: operation.Subject,
-			Headers: maps.Clone(operation.Headers),
+			Headers: tags.WithHeaders(operation.Tags, operation.Headers),
 		}
+	}
+	return nil
+}
+
+// countConditions checks the limits of all conditions together, and adds their texts to s.bytes.
+func (s *submission) countConditions() error {
+	listed, alternatives := 0, 0
+	for _, condition := range s.message.Conditions {
+		listed += len(condition.Subjects) + len(condition.Prefixes)
+		alternatives += len(condition.Tags)
+		s.bytes += len(condition.Subject)
+		for _, text := range slices.Concat(condition.Subjects, condition.Prefixes, condition.Tags) {
+			s.bytes += len(text) + partBytes
+		}
+	}
+	switch {
+	case len(s.message.Conditions) > conditionsMax:
+		return fmt.Errorf("there are %d conditions: at most %d are allowed", len(s.message.Conditions), conditionsMax)
+	case listed > filtersMax:
+		return fmt.Errorf("the conditions have %d subjects and prefixes: at most %d are allowed", listed, filtersMax)
+	case alternatives > tags.AlternativesMax:
+		return fmt.Errorf("the conditions have %d alternatives of tags: at most %d are allowed", alternatives, tags.AlternativesMax)
 	}
 	return nil
 }
@@ -148,7 +196,13 @@ func (o NewOperation) check() (int, error) {
 	if len(o.Headers) > headersMax {
 		return 0, fmt.Errorf("an operation has %d headers: at most %d are allowed", len(o.Headers), headersMax)
 	}
-	size := len(o.Data) + len(o.Subject)
+	if _, isForged := o.Headers[tags.Header]; isForged {
+		return 0, errors.New("no header can have the name " + tags.Header + ": set Tags instead")
+	}
+	if err := tags.Check(o.Tags); err != nil {
+		return 0, err
+	}
+	size := len(o.Data) + len(o.Subject) + tags.Bytes(o.Tags)
 	for name, value := range o.Headers {
 		if !utf8.ValidString(name) || !utf8.ValidString(value) {
 			return 0, errors.New("a header is not UTF-8: encode it, for example with base64")

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"raftlog.io/sdk/go/internal/tags"
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
@@ -101,10 +102,14 @@ func hasTraceContext(operation *raftlogv1.NewOperation) bool {
 }
 
 func hasRoom(headers map[string]string, size int) bool {
+	count := 0
 	for name, value := range headers {
-		size += len(name) + len(value)
+		if name != tags.Header {
+			count++
+			size += len(name) + len(value)
+		}
 	}
-	return len(headers) < headersMax && size <= headersBytesMax
+	return count < headersMax && size <= headersBytesMax
 }
 
 func isPrintableASCII(value string) bool {

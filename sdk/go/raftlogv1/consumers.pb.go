@@ -357,7 +357,7 @@ func (QueueState) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{5}
 }
 
-// In a declaration, a field that is absent keeps its value, or gets its default. In an answer, all fields are present.
+// In a declaration, a field that is absent keeps its value, or gets its default. In an answer, all fields but tags are present.
 type ConsumerSettings struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *ConsumerFilter        `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -386,7 +386,9 @@ type ConsumerSettings struct {
 	MaxLeases *uint32 `protobuf:"varint,11,opt,name=max_leases,json=maxLeases,proto3,oneof" json:"max_leases,omitempty"`
 	// Maximum number of operations that are leased in a second, minute or hour, retries included: "100/s", "30/m" or "1000/h". Each lease
 	// then has one operation. "0/s", the default: no limit. A response has the text that was declared, except that no limit is always "0/s".
-	MaxRate       *string `protobuf:"bytes,12,opt,name=max_rate,json=maxRate,proto3,oneof" json:"max_rate,omitempty"`
+	MaxRate *string `protobuf:"bytes,12,opt,name=max_rate,json=maxRate,proto3,oneof" json:"max_rate,omitempty"`
+	// Of the operations in the filter, only those that match these tags. Cannot be changed. Absent in an answer if the consumer has none.
+	Tags          *ConsumerTags `protobuf:"bytes,13,opt,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -505,6 +507,58 @@ func (x *ConsumerSettings) GetMaxRate() string {
 	return ""
 }
 
+func (x *ConsumerSettings) GetTags() *ConsumerTags {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+type ConsumerTags struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As the field tags of ReadRequest.
+	Alternatives  []string `protobuf:"bytes,1,rep,name=alternatives,proto3" json:"alternatives,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsumerTags) Reset() {
+	*x = ConsumerTags{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsumerTags) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsumerTags) ProtoMessage() {}
+
+func (x *ConsumerTags) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsumerTags.ProtoReflect.Descriptor instead.
+func (*ConsumerTags) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ConsumerTags) GetAlternatives() []string {
+	if x != nil {
+		return x.Alternatives
+	}
+	return nil
+}
+
 // Operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty. Without
 // any: all operations whose subject does not begin with $.
 type ConsumerFilter struct {
@@ -517,7 +571,7 @@ type ConsumerFilter struct {
 
 func (x *ConsumerFilter) Reset() {
 	*x = ConsumerFilter{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[1]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -529,7 +583,7 @@ func (x *ConsumerFilter) String() string {
 func (*ConsumerFilter) ProtoMessage() {}
 
 func (x *ConsumerFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[1]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -542,7 +596,7 @@ func (x *ConsumerFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerFilter.ProtoReflect.Descriptor instead.
 func (*ConsumerFilter) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ConsumerFilter) GetSubjects() []string {
@@ -575,7 +629,7 @@ type ConsumerStart struct {
 
 func (x *ConsumerStart) Reset() {
 	*x = ConsumerStart{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[2]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -587,7 +641,7 @@ func (x *ConsumerStart) String() string {
 func (*ConsumerStart) ProtoMessage() {}
 
 func (x *ConsumerStart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[2]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -600,7 +654,7 @@ func (x *ConsumerStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerStart.ProtoReflect.Descriptor instead.
 func (*ConsumerStart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ConsumerStart) GetAt() isConsumerStart_At {
@@ -693,7 +747,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[3]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -705,7 +759,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[3]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -718,7 +772,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Consumer) GetName() string {
@@ -783,7 +837,7 @@ type SubjectProgress struct {
 
 func (x *SubjectProgress) Reset() {
 	*x = SubjectProgress{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[4]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -795,7 +849,7 @@ func (x *SubjectProgress) String() string {
 func (*SubjectProgress) ProtoMessage() {}
 
 func (x *SubjectProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[4]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -808,7 +862,7 @@ func (x *SubjectProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubjectProgress.ProtoReflect.Descriptor instead.
 func (*SubjectProgress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SubjectProgress) GetState() SubjectState {
@@ -953,7 +1007,7 @@ type ConsumerStatus struct {
 
 func (x *ConsumerStatus) Reset() {
 	*x = ConsumerStatus{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -965,7 +1019,7 @@ func (x *ConsumerStatus) String() string {
 func (*ConsumerStatus) ProtoMessage() {}
 
 func (x *ConsumerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -978,7 +1032,7 @@ func (x *ConsumerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerStatus.ProtoReflect.Descriptor instead.
 func (*ConsumerStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ConsumerStatus) GetPosition() uint64 {
@@ -1217,7 +1271,7 @@ type ConsumerCauses struct {
 
 func (x *ConsumerCauses) Reset() {
 	*x = ConsumerCauses{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1229,7 +1283,7 @@ func (x *ConsumerCauses) String() string {
 func (*ConsumerCauses) ProtoMessage() {}
 
 func (x *ConsumerCauses) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1296,7 @@ func (x *ConsumerCauses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCauses.ProtoReflect.Descriptor instead.
 func (*ConsumerCauses) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ConsumerCauses) GetOldestFailing() *Queue {
@@ -1294,14 +1348,16 @@ type DeclareConsumerRequest struct {
 	// to a delay from before a longer one needs no update, so that the previous release of a service can start, and waits in the same way.
 	Update bool `protobuf:"varint,3,opt,name=update,proto3" json:"update,omitempty"`
 	// The name of the worker that declares, as in its pulls.
-	Worker        string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
+	// In place of name, and required if the settings have tags. A server that would drop them then finds no name, and refuses the call.
+	GuardedName   string `protobuf:"bytes,5,opt,name=guarded_name,json=guardedName,proto3" json:"guarded_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeclareConsumerRequest) Reset() {
 	*x = DeclareConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1313,7 +1369,7 @@ func (x *DeclareConsumerRequest) String() string {
 func (*DeclareConsumerRequest) ProtoMessage() {}
 
 func (x *DeclareConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1326,7 +1382,7 @@ func (x *DeclareConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeclareConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeclareConsumerRequest) GetName() string {
@@ -1357,6 +1413,13 @@ func (x *DeclareConsumerRequest) GetWorker() string {
 	return ""
 }
 
+func (x *DeclareConsumerRequest) GetGuardedName() string {
+	if x != nil {
+		return x.GuardedName
+	}
+	return ""
+}
+
 type DeclareConsumerResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Consumer      *Consumer              `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
@@ -1367,7 +1430,7 @@ type DeclareConsumerResponse struct {
 
 func (x *DeclareConsumerResponse) Reset() {
 	*x = DeclareConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1379,7 +1442,7 @@ func (x *DeclareConsumerResponse) String() string {
 func (*DeclareConsumerResponse) ProtoMessage() {}
 
 func (x *DeclareConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1392,7 +1455,7 @@ func (x *DeclareConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeclareConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeclareConsumerResponse) GetConsumer() *Consumer {
@@ -1418,7 +1481,7 @@ type GetConsumerRequest struct {
 
 func (x *GetConsumerRequest) Reset() {
 	*x = GetConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1493,7 @@ func (x *GetConsumerRequest) String() string {
 func (*GetConsumerRequest) ProtoMessage() {}
 
 func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1506,7 @@ func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerRequest.ProtoReflect.Descriptor instead.
 func (*GetConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetConsumerRequest) GetName() string {
@@ -1462,7 +1525,7 @@ type GetConsumerResponse struct {
 
 func (x *GetConsumerResponse) Reset() {
 	*x = GetConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1537,7 @@ func (x *GetConsumerResponse) String() string {
 func (*GetConsumerResponse) ProtoMessage() {}
 
 func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1550,7 @@ func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerResponse.ProtoReflect.Descriptor instead.
 func (*GetConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetConsumerResponse) GetConsumer() *Consumer {
@@ -1507,7 +1570,7 @@ type ListConsumersRequest struct {
 
 func (x *ListConsumersRequest) Reset() {
 	*x = ListConsumersRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1519,7 +1582,7 @@ func (x *ListConsumersRequest) String() string {
 func (*ListConsumersRequest) ProtoMessage() {}
 
 func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1532,7 +1595,7 @@ func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersRequest.ProtoReflect.Descriptor instead.
 func (*ListConsumersRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListConsumersRequest) GetSubject() string {
@@ -1551,7 +1614,7 @@ type ListConsumersResponse struct {
 
 func (x *ListConsumersResponse) Reset() {
 	*x = ListConsumersResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1626,7 @@ func (x *ListConsumersResponse) String() string {
 func (*ListConsumersResponse) ProtoMessage() {}
 
 func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1639,7 @@ func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersResponse.ProtoReflect.Descriptor instead.
 func (*ListConsumersResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListConsumersResponse) GetConsumers() []*Consumer {
@@ -1595,7 +1658,7 @@ type DeleteConsumerRequest struct {
 
 func (x *DeleteConsumerRequest) Reset() {
 	*x = DeleteConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1670,7 @@ func (x *DeleteConsumerRequest) String() string {
 func (*DeleteConsumerRequest) ProtoMessage() {}
 
 func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1683,7 @@ func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteConsumerRequest) GetName() string {
@@ -1638,7 +1701,7 @@ type DeleteConsumerResponse struct {
 
 func (x *DeleteConsumerResponse) Reset() {
 	*x = DeleteConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1650,7 +1713,7 @@ func (x *DeleteConsumerResponse) String() string {
 func (*DeleteConsumerResponse) ProtoMessage() {}
 
 func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1663,7 +1726,7 @@ func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{15}
 }
 
 type PullRequest struct {
@@ -1693,7 +1756,7 @@ type PullRequest struct {
 
 func (x *PullRequest) Reset() {
 	*x = PullRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +1768,7 @@ func (x *PullRequest) String() string {
 func (*PullRequest) ProtoMessage() {}
 
 func (x *PullRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1781,7 @@ func (x *PullRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullRequest.ProtoReflect.Descriptor instead.
 func (*PullRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PullRequest) GetName() string {
@@ -1804,7 +1867,7 @@ type PullResponse struct {
 
 func (x *PullResponse) Reset() {
 	*x = PullResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +1879,7 @@ func (x *PullResponse) String() string {
 func (*PullResponse) ProtoMessage() {}
 
 func (x *PullResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +1892,7 @@ func (x *PullResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullResponse.ProtoReflect.Descriptor instead.
 func (*PullResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PullResponse) GetLeases() []*Lease {
@@ -1870,7 +1933,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1882,7 +1945,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1895,7 +1958,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Lease) GetToken() string {
@@ -1944,7 +2007,7 @@ type AcknowledgeRequest struct {
 
 func (x *AcknowledgeRequest) Reset() {
 	*x = AcknowledgeRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2019,7 @@ func (x *AcknowledgeRequest) String() string {
 func (*AcknowledgeRequest) ProtoMessage() {}
 
 func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2032,7 @@ func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AcknowledgeRequest) GetName() string {
@@ -2006,7 +2069,7 @@ type Acknowledgement struct {
 
 func (x *Acknowledgement) Reset() {
 	*x = Acknowledgement{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2018,7 +2081,7 @@ func (x *Acknowledgement) String() string {
 func (*Acknowledgement) ProtoMessage() {}
 
 func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2031,7 +2094,7 @@ func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledgement.ProtoReflect.Descriptor instead.
 func (*Acknowledgement) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Acknowledgement) GetToken() string {
@@ -2089,7 +2152,7 @@ type AcknowledgeResponse struct {
 
 func (x *AcknowledgeResponse) Reset() {
 	*x = AcknowledgeResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2101,7 +2164,7 @@ func (x *AcknowledgeResponse) String() string {
 func (*AcknowledgeResponse) ProtoMessage() {}
 
 func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2114,7 +2177,7 @@ func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AcknowledgeResponse) GetLost() []string {
@@ -2148,7 +2211,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2223,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2236,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListQueuesRequest) GetName() string {
@@ -2222,7 +2285,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2234,7 +2297,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2247,7 +2310,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -2295,7 +2358,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2307,7 +2370,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2320,7 +2383,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Queue) GetSubject() string {
@@ -2429,7 +2492,7 @@ type RetryQueuesRequest struct {
 
 func (x *RetryQueuesRequest) Reset() {
 	*x = RetryQueuesRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2441,7 +2504,7 @@ func (x *RetryQueuesRequest) String() string {
 func (*RetryQueuesRequest) ProtoMessage() {}
 
 func (x *RetryQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2454,7 +2517,7 @@ func (x *RetryQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryQueuesRequest.ProtoReflect.Descriptor instead.
 func (*RetryQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RetryQueuesRequest) GetName() string {
@@ -2495,7 +2558,7 @@ type RetryQueuesResponse struct {
 
 func (x *RetryQueuesResponse) Reset() {
 	*x = RetryQueuesResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2507,7 +2570,7 @@ func (x *RetryQueuesResponse) String() string {
 func (*RetryQueuesResponse) ProtoMessage() {}
 
 func (x *RetryQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2520,7 +2583,7 @@ func (x *RetryQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryQueuesResponse.ProtoReflect.Descriptor instead.
 func (*RetryQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RetryQueuesResponse) GetQueues() uint32 {
@@ -2543,7 +2606,7 @@ type DropOperationsRequest struct {
 
 func (x *DropOperationsRequest) Reset() {
 	*x = DropOperationsRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2555,7 +2618,7 @@ func (x *DropOperationsRequest) String() string {
 func (*DropOperationsRequest) ProtoMessage() {}
 
 func (x *DropOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2568,7 +2631,7 @@ func (x *DropOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropOperationsRequest.ProtoReflect.Descriptor instead.
 func (*DropOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DropOperationsRequest) GetName() string {
@@ -2603,7 +2666,7 @@ type DropOperationsResponse struct {
 
 func (x *DropOperationsResponse) Reset() {
 	*x = DropOperationsResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2615,7 +2678,7 @@ func (x *DropOperationsResponse) String() string {
 func (*DropOperationsResponse) ProtoMessage() {}
 
 func (x *DropOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2628,7 +2691,7 @@ func (x *DropOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropOperationsResponse.ProtoReflect.Descriptor instead.
 func (*DropOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DropOperationsResponse) GetQueues() uint32 {
@@ -2655,7 +2718,7 @@ type ResetConsumerRequest struct {
 
 func (x *ResetConsumerRequest) Reset() {
 	*x = ResetConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2730,7 @@ func (x *ResetConsumerRequest) String() string {
 func (*ResetConsumerRequest) ProtoMessage() {}
 
 func (x *ResetConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2743,7 @@ func (x *ResetConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetConsumerRequest.ProtoReflect.Descriptor instead.
 func (*ResetConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ResetConsumerRequest) GetName() string {
@@ -2706,7 +2769,7 @@ type ResetConsumerResponse struct {
 
 func (x *ResetConsumerResponse) Reset() {
 	*x = ResetConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[29]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2718,7 +2781,7 @@ func (x *ResetConsumerResponse) String() string {
 func (*ResetConsumerResponse) ProtoMessage() {}
 
 func (x *ResetConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[29]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2731,7 +2794,7 @@ func (x *ResetConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetConsumerResponse.ProtoReflect.Descriptor instead.
 func (*ResetConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ResetConsumerResponse) GetConsumer() *Consumer {
@@ -2750,7 +2813,7 @@ type PauseConsumerRequest struct {
 
 func (x *PauseConsumerRequest) Reset() {
 	*x = PauseConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[30]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +2825,7 @@ func (x *PauseConsumerRequest) String() string {
 func (*PauseConsumerRequest) ProtoMessage() {}
 
 func (x *PauseConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[30]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +2838,7 @@ func (x *PauseConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseConsumerRequest.ProtoReflect.Descriptor instead.
 func (*PauseConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PauseConsumerRequest) GetName() string {
@@ -2794,7 +2857,7 @@ type PauseConsumerResponse struct {
 
 func (x *PauseConsumerResponse) Reset() {
 	*x = PauseConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[31]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2869,7 @@ func (x *PauseConsumerResponse) String() string {
 func (*PauseConsumerResponse) ProtoMessage() {}
 
 func (x *PauseConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[31]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +2882,7 @@ func (x *PauseConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseConsumerResponse.ProtoReflect.Descriptor instead.
 func (*PauseConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PauseConsumerResponse) GetConsumer() *Consumer {
@@ -2838,7 +2901,7 @@ type ResumeConsumerRequest struct {
 
 func (x *ResumeConsumerRequest) Reset() {
 	*x = ResumeConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[32]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +2913,7 @@ func (x *ResumeConsumerRequest) String() string {
 func (*ResumeConsumerRequest) ProtoMessage() {}
 
 func (x *ResumeConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[32]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2863,7 +2926,7 @@ func (x *ResumeConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeConsumerRequest.ProtoReflect.Descriptor instead.
 func (*ResumeConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ResumeConsumerRequest) GetName() string {
@@ -2882,7 +2945,7 @@ type ResumeConsumerResponse struct {
 
 func (x *ResumeConsumerResponse) Reset() {
 	*x = ResumeConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[33]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +2957,7 @@ func (x *ResumeConsumerResponse) String() string {
 func (*ResumeConsumerResponse) ProtoMessage() {}
 
 func (x *ResumeConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[33]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +2970,7 @@ func (x *ResumeConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeConsumerResponse.ProtoReflect.Descriptor instead.
 func (*ResumeConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ResumeConsumerResponse) GetConsumer() *Consumer {
@@ -2930,7 +2993,7 @@ type RedeliverRequest struct {
 
 func (x *RedeliverRequest) Reset() {
 	*x = RedeliverRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[34]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2942,7 +3005,7 @@ func (x *RedeliverRequest) String() string {
 func (*RedeliverRequest) ProtoMessage() {}
 
 func (x *RedeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[34]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2955,7 +3018,7 @@ func (x *RedeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedeliverRequest.ProtoReflect.Descriptor instead.
 func (*RedeliverRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RedeliverRequest) GetName() string {
@@ -2989,7 +3052,7 @@ type RedeliverResponse struct {
 
 func (x *RedeliverResponse) Reset() {
 	*x = RedeliverResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[35]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3001,7 +3064,7 @@ func (x *RedeliverResponse) String() string {
 func (*RedeliverResponse) ProtoMessage() {}
 
 func (x *RedeliverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[35]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3014,7 +3077,7 @@ func (x *RedeliverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedeliverResponse.ProtoReflect.Descriptor instead.
 func (*RedeliverResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RedeliverResponse) GetQueues() uint32 {
@@ -3029,7 +3092,7 @@ var File_raftlog_v1_consumers_proto protoreflect.FileDescriptor
 const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftlog/v1/consumers.proto\x12\n" +
-	"raftlog.v1\x1a\x1eraftlog/v1/operation_log.proto\"\xb3\x06\n" +
+	"raftlog.v1\x1a\x1eraftlog/v1/operation_log.proto\"\xe1\x06\n" +
 	"\x10ConsumerSettings\x122\n" +
 	"\x06filter\x18\x01 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\x06filter\x12/\n" +
 	"\x05order\x18\x02 \x01(\x0e2\x19.raftlog.v1.ConsumerOrderR\x05order\x12/\n" +
@@ -3044,7 +3107,8 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	" \x01(\x04H\x06R\x11delayMilliseconds\x88\x01\x01\x12\"\n" +
 	"\n" +
 	"max_leases\x18\v \x01(\rH\aR\tmaxLeases\x88\x01\x01\x12\x1e\n" +
-	"\bmax_rate\x18\f \x01(\tH\bR\amaxRate\x88\x01\x01B\x1d\n" +
+	"\bmax_rate\x18\f \x01(\tH\bR\amaxRate\x88\x01\x01\x12,\n" +
+	"\x04tags\x18\r \x01(\v2\x18.raftlog.v1.ConsumerTagsR\x04tagsB\x1d\n" +
 	"\x1b_lease_timeout_millisecondsB\x1b\n" +
 	"\x19_backoff_min_millisecondsB\x1b\n" +
 	"\x19_backoff_max_millisecondsB\x0f\n" +
@@ -3053,7 +3117,9 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x1d_attempt_timeout_millisecondsB\x15\n" +
 	"\x13_delay_millisecondsB\r\n" +
 	"\v_max_leasesB\v\n" +
-	"\t_max_rate\"H\n" +
+	"\t_max_rate\"2\n" +
+	"\fConsumerTags\x12\"\n" +
+	"\falternatives\x18\x01 \x03(\tR\falternatives\"H\n" +
 	"\x0eConsumerFilter\x12\x1a\n" +
 	"\bsubjects\x18\x01 \x03(\tR\bsubjects\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\"|\n" +
@@ -3131,12 +3197,13 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x0elongest_leased\x18\x02 \x01(\v2\x11.raftlog.v1.QueueR\rlongestLeased\x126\n" +
 	"\bunserved\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\bunserved\x12<\n" +
 	"\x10oldest_postponed\x18\x04 \x01(\v2\x11.raftlog.v1.QueueR\x0foldestPostponed\x128\n" +
-	"\x0eoldest_delayed\x18\x05 \x01(\v2\x11.raftlog.v1.QueueR\roldestDelayed\"\x96\x01\n" +
+	"\x0eoldest_delayed\x18\x05 \x01(\v2\x11.raftlog.v1.QueueR\roldestDelayed\"\xb9\x01\n" +
 	"\x16DeclareConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x12\x16\n" +
 	"\x06update\x18\x03 \x01(\bR\x06update\x12\x16\n" +
-	"\x06worker\x18\x04 \x01(\tR\x06worker\"e\n" +
+	"\x06worker\x18\x04 \x01(\tR\x06worker\x12!\n" +
+	"\fguarded_name\x18\x05 \x01(\tR\vguardedName\"e\n" +
 	"\x17DeclareConsumerResponse\x120\n" +
 	"\bconsumer\x18\x01 \x01(\v2\x14.raftlog.v1.ConsumerR\bconsumer\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\bR\acreated\"(\n" +
@@ -3318,7 +3385,7 @@ func file_raftlog_v1_consumers_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_consumers_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_consumers_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_raftlog_v1_consumers_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_raftlog_v1_consumers_proto_goTypes = []any{
 	(ConsumerOrder)(0),              // 0: raftlog.v1.ConsumerOrder
 	(SubjectState)(0),               // 1: raftlog.v1.SubjectState
@@ -3327,106 +3394,108 @@ var file_raftlog_v1_consumers_proto_goTypes = []any{
 	(LeaseAction)(0),                // 4: raftlog.v1.LeaseAction
 	(QueueState)(0),                 // 5: raftlog.v1.QueueState
 	(*ConsumerSettings)(nil),        // 6: raftlog.v1.ConsumerSettings
-	(*ConsumerFilter)(nil),          // 7: raftlog.v1.ConsumerFilter
-	(*ConsumerStart)(nil),           // 8: raftlog.v1.ConsumerStart
-	(*Consumer)(nil),                // 9: raftlog.v1.Consumer
-	(*SubjectProgress)(nil),         // 10: raftlog.v1.SubjectProgress
-	(*ConsumerStatus)(nil),          // 11: raftlog.v1.ConsumerStatus
-	(*ConsumerCauses)(nil),          // 12: raftlog.v1.ConsumerCauses
-	(*DeclareConsumerRequest)(nil),  // 13: raftlog.v1.DeclareConsumerRequest
-	(*DeclareConsumerResponse)(nil), // 14: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerRequest)(nil),      // 15: raftlog.v1.GetConsumerRequest
-	(*GetConsumerResponse)(nil),     // 16: raftlog.v1.GetConsumerResponse
-	(*ListConsumersRequest)(nil),    // 17: raftlog.v1.ListConsumersRequest
-	(*ListConsumersResponse)(nil),   // 18: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerRequest)(nil),   // 19: raftlog.v1.DeleteConsumerRequest
-	(*DeleteConsumerResponse)(nil),  // 20: raftlog.v1.DeleteConsumerResponse
-	(*PullRequest)(nil),             // 21: raftlog.v1.PullRequest
-	(*PullResponse)(nil),            // 22: raftlog.v1.PullResponse
-	(*Lease)(nil),                   // 23: raftlog.v1.Lease
-	(*AcknowledgeRequest)(nil),      // 24: raftlog.v1.AcknowledgeRequest
-	(*Acknowledgement)(nil),         // 25: raftlog.v1.Acknowledgement
-	(*AcknowledgeResponse)(nil),     // 26: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesRequest)(nil),       // 27: raftlog.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),      // 28: raftlog.v1.ListQueuesResponse
-	(*Queue)(nil),                   // 29: raftlog.v1.Queue
-	(*RetryQueuesRequest)(nil),      // 30: raftlog.v1.RetryQueuesRequest
-	(*RetryQueuesResponse)(nil),     // 31: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsRequest)(nil),   // 32: raftlog.v1.DropOperationsRequest
-	(*DropOperationsResponse)(nil),  // 33: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerRequest)(nil),    // 34: raftlog.v1.ResetConsumerRequest
-	(*ResetConsumerResponse)(nil),   // 35: raftlog.v1.ResetConsumerResponse
-	(*PauseConsumerRequest)(nil),    // 36: raftlog.v1.PauseConsumerRequest
-	(*PauseConsumerResponse)(nil),   // 37: raftlog.v1.PauseConsumerResponse
-	(*ResumeConsumerRequest)(nil),   // 38: raftlog.v1.ResumeConsumerRequest
-	(*ResumeConsumerResponse)(nil),  // 39: raftlog.v1.ResumeConsumerResponse
-	(*RedeliverRequest)(nil),        // 40: raftlog.v1.RedeliverRequest
-	(*RedeliverResponse)(nil),       // 41: raftlog.v1.RedeliverResponse
-	(*LoggedOperation)(nil),         // 42: raftlog.v1.LoggedOperation
+	(*ConsumerTags)(nil),            // 7: raftlog.v1.ConsumerTags
+	(*ConsumerFilter)(nil),          // 8: raftlog.v1.ConsumerFilter
+	(*ConsumerStart)(nil),           // 9: raftlog.v1.ConsumerStart
+	(*Consumer)(nil),                // 10: raftlog.v1.Consumer
+	(*SubjectProgress)(nil),         // 11: raftlog.v1.SubjectProgress
+	(*ConsumerStatus)(nil),          // 12: raftlog.v1.ConsumerStatus
+	(*ConsumerCauses)(nil),          // 13: raftlog.v1.ConsumerCauses
+	(*DeclareConsumerRequest)(nil),  // 14: raftlog.v1.DeclareConsumerRequest
+	(*DeclareConsumerResponse)(nil), // 15: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerRequest)(nil),      // 16: raftlog.v1.GetConsumerRequest
+	(*GetConsumerResponse)(nil),     // 17: raftlog.v1.GetConsumerResponse
+	(*ListConsumersRequest)(nil),    // 18: raftlog.v1.ListConsumersRequest
+	(*ListConsumersResponse)(nil),   // 19: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerRequest)(nil),   // 20: raftlog.v1.DeleteConsumerRequest
+	(*DeleteConsumerResponse)(nil),  // 21: raftlog.v1.DeleteConsumerResponse
+	(*PullRequest)(nil),             // 22: raftlog.v1.PullRequest
+	(*PullResponse)(nil),            // 23: raftlog.v1.PullResponse
+	(*Lease)(nil),                   // 24: raftlog.v1.Lease
+	(*AcknowledgeRequest)(nil),      // 25: raftlog.v1.AcknowledgeRequest
+	(*Acknowledgement)(nil),         // 26: raftlog.v1.Acknowledgement
+	(*AcknowledgeResponse)(nil),     // 27: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesRequest)(nil),       // 28: raftlog.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),      // 29: raftlog.v1.ListQueuesResponse
+	(*Queue)(nil),                   // 30: raftlog.v1.Queue
+	(*RetryQueuesRequest)(nil),      // 31: raftlog.v1.RetryQueuesRequest
+	(*RetryQueuesResponse)(nil),     // 32: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsRequest)(nil),   // 33: raftlog.v1.DropOperationsRequest
+	(*DropOperationsResponse)(nil),  // 34: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerRequest)(nil),    // 35: raftlog.v1.ResetConsumerRequest
+	(*ResetConsumerResponse)(nil),   // 36: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerRequest)(nil),    // 37: raftlog.v1.PauseConsumerRequest
+	(*PauseConsumerResponse)(nil),   // 38: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerRequest)(nil),   // 39: raftlog.v1.ResumeConsumerRequest
+	(*ResumeConsumerResponse)(nil),  // 40: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverRequest)(nil),        // 41: raftlog.v1.RedeliverRequest
+	(*RedeliverResponse)(nil),       // 42: raftlog.v1.RedeliverResponse
+	(*LoggedOperation)(nil),         // 43: raftlog.v1.LoggedOperation
 }
 var file_raftlog_v1_consumers_proto_depIdxs = []int32{
-	7,  // 0: raftlog.v1.ConsumerSettings.filter:type_name -> raftlog.v1.ConsumerFilter
+	8,  // 0: raftlog.v1.ConsumerSettings.filter:type_name -> raftlog.v1.ConsumerFilter
 	0,  // 1: raftlog.v1.ConsumerSettings.order:type_name -> raftlog.v1.ConsumerOrder
-	8,  // 2: raftlog.v1.ConsumerSettings.start:type_name -> raftlog.v1.ConsumerStart
-	6,  // 3: raftlog.v1.Consumer.settings:type_name -> raftlog.v1.ConsumerSettings
-	11, // 4: raftlog.v1.Consumer.status:type_name -> raftlog.v1.ConsumerStatus
-	12, // 5: raftlog.v1.Consumer.causes:type_name -> raftlog.v1.ConsumerCauses
-	10, // 6: raftlog.v1.Consumer.queue:type_name -> raftlog.v1.SubjectProgress
-	1,  // 7: raftlog.v1.SubjectProgress.state:type_name -> raftlog.v1.SubjectState
-	3,  // 8: raftlog.v1.ConsumerStatus.stalled:type_name -> raftlog.v1.ConsumerStall
-	2,  // 9: raftlog.v1.ConsumerStatus.limited_by:type_name -> raftlog.v1.ConsumerLimit
-	29, // 10: raftlog.v1.ConsumerCauses.oldest_failing:type_name -> raftlog.v1.Queue
-	29, // 11: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
-	7,  // 12: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
-	29, // 13: raftlog.v1.ConsumerCauses.oldest_postponed:type_name -> raftlog.v1.Queue
-	29, // 14: raftlog.v1.ConsumerCauses.oldest_delayed:type_name -> raftlog.v1.Queue
-	6,  // 15: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
-	9,  // 16: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 17: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 18: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
-	7,  // 19: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
-	23, // 20: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
-	42, // 21: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
-	25, // 22: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
-	4,  // 23: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
-	5,  // 24: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
-	29, // 25: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
-	5,  // 26: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
-	8,  // 27: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
-	9,  // 28: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 29: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 30: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	13, // 31: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
-	15, // 32: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
-	17, // 33: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
-	19, // 34: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
-	21, // 35: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
-	24, // 36: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
-	27, // 37: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
-	30, // 38: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
-	32, // 39: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
-	34, // 40: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
-	36, // 41: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
-	38, // 42: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
-	40, // 43: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
-	14, // 44: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
-	16, // 45: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
-	18, // 46: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
-	20, // 47: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
-	22, // 48: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
-	26, // 49: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
-	28, // 50: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
-	31, // 51: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
-	33, // 52: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
-	35, // 53: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
-	37, // 54: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
-	39, // 55: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
-	41, // 56: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
-	44, // [44:57] is the sub-list for method output_type
-	31, // [31:44] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	9,  // 2: raftlog.v1.ConsumerSettings.start:type_name -> raftlog.v1.ConsumerStart
+	7,  // 3: raftlog.v1.ConsumerSettings.tags:type_name -> raftlog.v1.ConsumerTags
+	6,  // 4: raftlog.v1.Consumer.settings:type_name -> raftlog.v1.ConsumerSettings
+	12, // 5: raftlog.v1.Consumer.status:type_name -> raftlog.v1.ConsumerStatus
+	13, // 6: raftlog.v1.Consumer.causes:type_name -> raftlog.v1.ConsumerCauses
+	11, // 7: raftlog.v1.Consumer.queue:type_name -> raftlog.v1.SubjectProgress
+	1,  // 8: raftlog.v1.SubjectProgress.state:type_name -> raftlog.v1.SubjectState
+	3,  // 9: raftlog.v1.ConsumerStatus.stalled:type_name -> raftlog.v1.ConsumerStall
+	2,  // 10: raftlog.v1.ConsumerStatus.limited_by:type_name -> raftlog.v1.ConsumerLimit
+	30, // 11: raftlog.v1.ConsumerCauses.oldest_failing:type_name -> raftlog.v1.Queue
+	30, // 12: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
+	8,  // 13: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
+	30, // 14: raftlog.v1.ConsumerCauses.oldest_postponed:type_name -> raftlog.v1.Queue
+	30, // 15: raftlog.v1.ConsumerCauses.oldest_delayed:type_name -> raftlog.v1.Queue
+	6,  // 16: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
+	10, // 17: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	10, // 18: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	10, // 19: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
+	8,  // 20: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
+	24, // 21: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
+	43, // 22: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
+	26, // 23: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
+	4,  // 24: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
+	5,  // 25: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
+	30, // 26: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
+	5,  // 27: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
+	9,  // 28: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
+	10, // 29: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	10, // 30: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	10, // 31: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	14, // 32: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
+	16, // 33: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
+	18, // 34: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
+	20, // 35: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
+	22, // 36: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
+	25, // 37: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
+	28, // 38: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
+	31, // 39: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
+	33, // 40: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
+	35, // 41: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
+	37, // 42: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
+	39, // 43: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
+	41, // 44: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
+	15, // 45: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
+	17, // 46: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
+	19, // 47: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
+	21, // 48: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
+	23, // 49: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
+	27, // 50: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
+	29, // 51: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
+	32, // 52: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
+	34, // 53: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
+	36, // 54: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
+	38, // 55: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
+	40, // 56: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
+	42, // 57: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
+	45, // [45:58] is the sub-list for method output_type
+	32, // [32:45] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_consumers_proto_init() }
@@ -3436,23 +3505,23 @@ func file_raftlog_v1_consumers_proto_init() {
 	}
 	file_raftlog_v1_operation_log_proto_init()
 	file_raftlog_v1_consumers_proto_msgTypes[0].OneofWrappers = []any{}
-	file_raftlog_v1_consumers_proto_msgTypes[2].OneofWrappers = []any{
+	file_raftlog_v1_consumers_proto_msgTypes[3].OneofWrappers = []any{
 		(*ConsumerStart_First)(nil),
 		(*ConsumerStart_New)(nil),
 		(*ConsumerStart_Index)(nil),
 		(*ConsumerStart_TimeMicros)(nil),
 	}
-	file_raftlog_v1_consumers_proto_msgTypes[5].OneofWrappers = []any{}
-	file_raftlog_v1_consumers_proto_msgTypes[11].OneofWrappers = []any{}
-	file_raftlog_v1_consumers_proto_msgTypes[15].OneofWrappers = []any{}
-	file_raftlog_v1_consumers_proto_msgTypes[19].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[6].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[12].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[16].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_consumers_proto_rawDesc), len(file_raftlog_v1_consumers_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

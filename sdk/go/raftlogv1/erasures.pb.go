@@ -93,8 +93,10 @@ type EraseRequest struct {
 	Force bool `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`
 	// Do not search the operations after before_micros for an earlier original-time.
 	IgnoreOriginalTime bool `protobuf:"varint,8,opt,name=ignore_original_time,json=ignoreOriginalTime,proto3" json:"ignore_original_time,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// In place of subjects, prefixes and indexes. A server without tags then finds an empty selection, and so does not erase too much.
+	Tagged        *TaggedErasureSelection `protobuf:"bytes,9,opt,name=tagged,proto3" json:"tagged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EraseRequest) Reset() {
@@ -183,6 +185,75 @@ func (x *EraseRequest) GetIgnoreOriginalTime() bool {
 	return false
 }
 
+func (x *EraseRequest) GetTagged() *TaggedErasureSelection {
+	if x != nil {
+		return x.Tagged
+	}
+	return nil
+}
+
+// Selects the operations that match the tags. If there are subjects or prefixes, an operation also has to match one of them.
+type TaggedErasureSelection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At least one alternative, as in ReadRequest.
+	Tags          []string `protobuf:"bytes,1,rep,name=tags,proto3" json:"tags,omitempty"`
+	Subjects      []string `protobuf:"bytes,2,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	Prefixes      []string `protobuf:"bytes,3,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaggedErasureSelection) Reset() {
+	*x = TaggedErasureSelection{}
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaggedErasureSelection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaggedErasureSelection) ProtoMessage() {}
+
+func (x *TaggedErasureSelection) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TaggedErasureSelection.ProtoReflect.Descriptor instead.
+func (*TaggedErasureSelection) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *TaggedErasureSelection) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+func (x *TaggedErasureSelection) GetSubjects() []string {
+	if x != nil {
+		return x.Subjects
+	}
+	return nil
+}
+
+func (x *TaggedErasureSelection) GetPrefixes() []string {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
 type EraseResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The index of the $erase operation; 0 after a dry run. Further $erase operations may select old imports, cancelled or replaced
@@ -204,7 +275,7 @@ type EraseResponse struct {
 
 func (x *EraseResponse) Reset() {
 	*x = EraseResponse{}
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[1]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -216,7 +287,7 @@ func (x *EraseResponse) String() string {
 func (*EraseResponse) ProtoMessage() {}
 
 func (x *EraseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[1]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -229,7 +300,7 @@ func (x *EraseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseResponse.ProtoReflect.Descriptor instead.
 func (*EraseResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *EraseResponse) GetIndex() uint64 {
@@ -286,7 +357,7 @@ type GetErasureRequest struct {
 
 func (x *GetErasureRequest) Reset() {
 	*x = GetErasureRequest{}
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[2]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -298,7 +369,7 @@ func (x *GetErasureRequest) String() string {
 func (*GetErasureRequest) ProtoMessage() {}
 
 func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[2]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -311,7 +382,7 @@ func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetErasureRequest.ProtoReflect.Descriptor instead.
 func (*GetErasureRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GetErasureRequest) GetIndex() uint64 {
@@ -343,7 +414,7 @@ type GetErasureResponse struct {
 
 func (x *GetErasureResponse) Reset() {
 	*x = GetErasureResponse{}
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[3]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +426,7 @@ func (x *GetErasureResponse) String() string {
 func (*GetErasureResponse) ProtoMessage() {}
 
 func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[3]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +439,7 @@ func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetErasureResponse.ProtoReflect.Descriptor instead.
 func (*GetErasureResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetErasureResponse) GetIndex() uint64 {
@@ -414,7 +485,7 @@ type ErasurePredecessor struct {
 
 func (x *ErasurePredecessor) Reset() {
 	*x = ErasurePredecessor{}
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[4]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -426,7 +497,7 @@ func (x *ErasurePredecessor) String() string {
 func (*ErasurePredecessor) ProtoMessage() {}
 
 func (x *ErasurePredecessor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[4]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -439,7 +510,7 @@ func (x *ErasurePredecessor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasurePredecessor.ProtoReflect.Descriptor instead.
 func (*ErasurePredecessor) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ErasurePredecessor) GetClusterId() uint64 {
@@ -488,7 +559,7 @@ type MemberErasure struct {
 
 func (x *MemberErasure) Reset() {
 	*x = MemberErasure{}
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[5]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -500,7 +571,7 @@ func (x *MemberErasure) String() string {
 func (*MemberErasure) ProtoMessage() {}
 
 func (x *MemberErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[5]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -513,7 +584,7 @@ func (x *MemberErasure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberErasure.ProtoReflect.Descriptor instead.
 func (*MemberErasure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MemberErasure) GetNode() uint32 {
@@ -563,7 +634,7 @@ var File_raftlog_v1_erasures_proto protoreflect.FileDescriptor
 const file_raftlog_v1_erasures_proto_rawDesc = "" +
 	"\n" +
 	"\x19raftlog/v1/erasures.proto\x12\n" +
-	"raftlog.v1\"\x97\x02\n" +
+	"raftlog.v1\"\xd3\x02\n" +
 	"\fEraseRequest\x12\x1a\n" +
 	"\bsubjects\x18\x01 \x03(\tR\bsubjects\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x18\n" +
@@ -572,8 +643,13 @@ const file_raftlog_v1_erasures_proto_rawDesc = "" +
 	"\athrough\x18\x05 \x01(\x04R\athrough\x12\x17\n" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05force\x18\a \x01(\bR\x05force\x120\n" +
-	"\x14ignore_original_time\x18\b \x01(\bR\x12ignoreOriginalTimeB\x10\n" +
-	"\x0e_before_micros\"\xdb\x01\n" +
+	"\x14ignore_original_time\x18\b \x01(\bR\x12ignoreOriginalTime\x12:\n" +
+	"\x06tagged\x18\t \x01(\v2\".raftlog.v1.TaggedErasureSelectionR\x06taggedB\x10\n" +
+	"\x0e_before_micros\"d\n" +
+	"\x16TaggedErasureSelection\x12\x12\n" +
+	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x1a\n" +
+	"\bsubjects\x18\x02 \x03(\tR\bsubjects\x12\x1a\n" +
+	"\bprefixes\x18\x03 \x03(\tR\bprefixes\"\xdb\x01\n" +
 	"\rEraseResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
@@ -627,29 +703,31 @@ func file_raftlog_v1_erasures_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_erasures_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftlog_v1_erasures_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_raftlog_v1_erasures_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_raftlog_v1_erasures_proto_goTypes = []any{
-	(ErasureState)(0),          // 0: raftlog.v1.ErasureState
-	(*EraseRequest)(nil),       // 1: raftlog.v1.EraseRequest
-	(*EraseResponse)(nil),      // 2: raftlog.v1.EraseResponse
-	(*GetErasureRequest)(nil),  // 3: raftlog.v1.GetErasureRequest
-	(*GetErasureResponse)(nil), // 4: raftlog.v1.GetErasureResponse
-	(*ErasurePredecessor)(nil), // 5: raftlog.v1.ErasurePredecessor
-	(*MemberErasure)(nil),      // 6: raftlog.v1.MemberErasure
+	(ErasureState)(0),              // 0: raftlog.v1.ErasureState
+	(*EraseRequest)(nil),           // 1: raftlog.v1.EraseRequest
+	(*TaggedErasureSelection)(nil), // 2: raftlog.v1.TaggedErasureSelection
+	(*EraseResponse)(nil),          // 3: raftlog.v1.EraseResponse
+	(*GetErasureRequest)(nil),      // 4: raftlog.v1.GetErasureRequest
+	(*GetErasureResponse)(nil),     // 5: raftlog.v1.GetErasureResponse
+	(*ErasurePredecessor)(nil),     // 6: raftlog.v1.ErasurePredecessor
+	(*MemberErasure)(nil),          // 7: raftlog.v1.MemberErasure
 }
 var file_raftlog_v1_erasures_proto_depIdxs = []int32{
-	6, // 0: raftlog.v1.GetErasureResponse.members:type_name -> raftlog.v1.MemberErasure
-	5, // 1: raftlog.v1.GetErasureResponse.predecessor:type_name -> raftlog.v1.ErasurePredecessor
-	0, // 2: raftlog.v1.MemberErasure.state:type_name -> raftlog.v1.ErasureState
-	1, // 3: raftlog.v1.Erasures.Erase:input_type -> raftlog.v1.EraseRequest
-	3, // 4: raftlog.v1.Erasures.GetErasure:input_type -> raftlog.v1.GetErasureRequest
-	2, // 5: raftlog.v1.Erasures.Erase:output_type -> raftlog.v1.EraseResponse
-	4, // 6: raftlog.v1.Erasures.GetErasure:output_type -> raftlog.v1.GetErasureResponse
-	5, // [5:7] is the sub-list for method output_type
-	3, // [3:5] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2, // 0: raftlog.v1.EraseRequest.tagged:type_name -> raftlog.v1.TaggedErasureSelection
+	7, // 1: raftlog.v1.GetErasureResponse.members:type_name -> raftlog.v1.MemberErasure
+	6, // 2: raftlog.v1.GetErasureResponse.predecessor:type_name -> raftlog.v1.ErasurePredecessor
+	0, // 3: raftlog.v1.MemberErasure.state:type_name -> raftlog.v1.ErasureState
+	1, // 4: raftlog.v1.Erasures.Erase:input_type -> raftlog.v1.EraseRequest
+	4, // 5: raftlog.v1.Erasures.GetErasure:input_type -> raftlog.v1.GetErasureRequest
+	3, // 6: raftlog.v1.Erasures.Erase:output_type -> raftlog.v1.EraseResponse
+	5, // 7: raftlog.v1.Erasures.GetErasure:output_type -> raftlog.v1.GetErasureResponse
+	6, // [6:8] is the sub-list for method output_type
+	4, // [4:6] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_erasures_proto_init() }
@@ -664,7 +742,7 @@ func file_raftlog_v1_erasures_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_erasures_proto_rawDesc), len(file_raftlog_v1_erasures_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

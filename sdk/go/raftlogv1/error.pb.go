@@ -35,7 +35,7 @@ const (
 	ErrorReason_BACKPRESSURE ErrorReason = 3
 	// The leader's disk is full. Nothing was appended.
 	ErrorReason_DISK_FULL ErrorReason = 4
-	// The operation is empty or too long, or its client_id, subject, headers or conditions are invalid. Nothing was appended.
+	// The operation is empty or too long, or its client_id, subject, tags, headers or conditions are invalid. Nothing was appended.
 	ErrorReason_INVALID_OPERATION ErrorReason = 5
 	// The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been.
 	ErrorReason_SESSION_EXPIRED ErrorReason = 6
@@ -99,8 +99,8 @@ const (
 	// The cluster's feature level is too low for the call. The message names the member that holds the level back, if there is one.
 	// Nothing was appended.
 	ErrorReason_FEATURE_UNAVAILABLE ErrorReason = 34
-	// An operation with the subject of a condition has an index above unchanged_since. The metadata have the subject and its last index.
-	// Nothing was appended.
+	// An operation that a condition selects has an index above unchanged_since. The metadata have its subject and its index. For a condition
+	// on one subject, it is the last such operation. Nothing was appended.
 	ErrorReason_CONDITION_FAILED ErrorReason = 35
 	// The history does not reach back to unchanged_since, and first_index in the metadata is where it begins. Nothing was appended.
 	ErrorReason_CONDITION_TOO_OLD ErrorReason = 36
@@ -111,7 +111,7 @@ const (
 	ErrorReason_NOT_APPLICABLE ErrorReason = 38
 	// No consumer has this name. Nothing was changed.
 	ErrorReason_NO_SUCH_CONSUMER ErrorReason = 39
-	// The consumer exists with another order or filter, or with a longer delay. Nothing was changed.
+	// The consumer exists with another order, filter or tags, or with a longer delay. Nothing was changed.
 	ErrorReason_CONSUMER_DIFFERS ErrorReason = 40
 	// The cluster or the owner has the maximum number of consumers. Nothing was changed.
 	ErrorReason_TOO_MANY_CONSUMERS ErrorReason = 41

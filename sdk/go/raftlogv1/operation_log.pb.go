@@ -103,7 +103,9 @@ type LoggedOperation struct {
 	ExpiredOperations uint64 `protobuf:"varint,13,opt,name=expired_operations,json=expiredOperations,proto3" json:"expired_operations,omitempty"`
 	// For an operation that a schedule has fired or a state machine has emitted: the ID for deduplication, which comes from its cause, and
 	// so stays the same if a restored cluster appends the operation again. Opaque; at most 64 bytes. If it is empty, the ID is INDEX-TIME.
-	DerivedId     string `protobuf:"bytes,14,opt,name=derived_id,json=derivedId,proto3" json:"derived_id,omitempty"`
+	DerivedId string `protobuf:"bytes,14,opt,name=derived_id,json=derivedId,proto3" json:"derived_id,omitempty"`
+	// In byte order. A stub keeps them. The setting of a schedule has those of its future operation, but matches no filter by them.
+	Tags          []string `protobuf:"bytes,15,rep,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -236,6 +238,13 @@ func (x *LoggedOperation) GetDerivedId() string {
 	return ""
 }
 
+func (x *LoggedOperation) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 means 1. Must be 0 if resume_token is set.
@@ -270,7 +279,11 @@ type WatchRequest struct {
 	ExpiredThrough *uint64 `protobuf:"varint,12,opt,name=expired_through,json=expiredThrough,proto3,oneof" json:"expired_through,omitempty"`
 	ExpiryChecksum uint64  `protobuf:"varint,14,opt,name=expiry_checksum,json=expiryChecksum,proto3" json:"expiry_checksum,omitempty"`
 	// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
-	WithHoles     bool `protobuf:"varint,13,opt,name=with_holes,json=withHoles,proto3" json:"with_holes,omitempty"`
+	WithHoles bool `protobuf:"varint,13,opt,name=with_holes,json=withHoles,proto3" json:"with_holes,omitempty"`
+	// As in ReadRequest.
+	Tags []string `protobuf:"bytes,15,rep,name=tags,proto3" json:"tags,omitempty"`
+	// As in ReadRequest. Only with until_current.
+	UntilMicros   *uint64 `protobuf:"varint,16,opt,name=until_micros,json=untilMicros,proto3,oneof" json:"until_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -401,6 +414,20 @@ func (x *WatchRequest) GetWithHoles() bool {
 		return x.WithHoles
 	}
 	return false
+}
+
+func (x *WatchRequest) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+func (x *WatchRequest) GetUntilMicros() uint64 {
+	if x != nil && x.UntilMicros != nil {
+		return *x.UntilMicros
+	}
+	return 0
 }
 
 type WatchResponse struct {
@@ -564,8 +591,16 @@ type ReadRequest struct {
 	// With expired_through: expiry_checksum of the same response, or 0. The call then also fails at operations below that index which
 	// another rule has expired since.
 	ExpiryChecksum uint64 `protobuf:"varint,11,opt,name=expiry_checksum,json=expiryChecksum,proto3" json:"expiry_checksum,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only operations that have all tags of any of these alternatives, each of which has its tags joined by commas: ["a,b", "c"] selects the
+	// operations with both a and b, and those with c. Up to 64, none empty. With subjects or prefixes, both parts have to match.
+	//
+	// A server without tags ignores this field. A client can tell, because it gets an operation without tags.
+	Tags []string `protobuf:"bytes,12,rep,name=tags,proto3" json:"tags,omitempty"`
+	// End before the first operation at or after this Unix time in microseconds, unless the range ends earlier. A server that ignores this
+	// field can be told by the time of an operation.
+	UntilMicros   *uint64 `protobuf:"varint,13,opt,name=until_micros,json=untilMicros,proto3,oneof" json:"until_micros,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadRequest) Reset() {
@@ -671,6 +706,20 @@ func (x *ReadRequest) GetExpiredThrough() uint64 {
 func (x *ReadRequest) GetExpiryChecksum() uint64 {
 	if x != nil {
 		return x.ExpiryChecksum
+	}
+	return 0
+}
+
+func (x *ReadRequest) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+func (x *ReadRequest) GetUntilMicros() uint64 {
+	if x != nil && x.UntilMicros != nil {
+		return *x.UntilMicros
 	}
 	return 0
 }
@@ -861,8 +910,8 @@ type ReadOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Everything that Read would have sent, as one message.
 	Response *ReadResponse `protobuf:"bytes,1,opt,name=response,proto3" json:"response,omitempty"`
-	// Repeat this read with Read. Its result is long or did not fit beside the others, or it has no subjects, or it has subject_prefixes or
-	// since_micros.
+	// Repeat this read with Read. Its result is long or did not fit beside the others, or it has a time, or it has neither tags nor only
+	// exact subjects.
 	NeedsStream bool `protobuf:"varint,2,opt,name=needs_stream,json=needsStream,proto3" json:"needs_stream,omitempty"`
 	// The gRPC code, the message and the details of the error that Read would have returned.
 	Code          int32  `protobuf:"varint,3,opt,name=code,proto3" json:"code,omitempty"`
@@ -1750,7 +1799,7 @@ var File_raftlog_v1_operation_log_proto protoreflect.FileDescriptor
 const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\n" +
 	"\x1eraftlog/v1/operation_log.proto\x12\n" +
-	"raftlog.v1\"\xb0\x04\n" +
+	"raftlog.v1\"\xc4\x04\n" +
 	"\x0fLoggedOperation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +
@@ -1768,10 +1817,11 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x06erased\x18\f \x01(\bR\x06erased\x12-\n" +
 	"\x12expired_operations\x18\r \x01(\x04R\x11expiredOperations\x12\x1d\n" +
 	"\n" +
-	"derived_id\x18\x0e \x01(\tR\tderivedId\x1a:\n" +
+	"derived_id\x18\x0e \x01(\tR\tderivedId\x12\x12\n" +
+	"\x04tags\x18\x0f \x03(\tR\x04tags\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\x04\n" +
 	"\fWatchRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12#\n" +
@@ -1790,8 +1840,11 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x0fexpired_through\x18\f \x01(\x04H\x00R\x0eexpiredThrough\x88\x01\x01\x12'\n" +
 	"\x0fexpiry_checksum\x18\x0e \x01(\x04R\x0eexpiryChecksum\x12\x1d\n" +
 	"\n" +
-	"with_holes\x18\r \x01(\bR\twithHolesB\x12\n" +
-	"\x10_expired_through\"\xbd\x04\n" +
+	"with_holes\x18\r \x01(\bR\twithHoles\x12\x12\n" +
+	"\x04tags\x18\x0f \x03(\tR\x04tags\x12&\n" +
+	"\funtil_micros\x18\x10 \x01(\x04H\x01R\vuntilMicros\x88\x01\x01B\x12\n" +
+	"\x10_expired_throughB\x0f\n" +
+	"\r_until_micros\"\xbd\x04\n" +
 	"\rWatchResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +
@@ -1811,7 +1864,7 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fCutoffsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x13\n" +
-	"\x11_searched_through\"\x8a\x03\n" +
+	"\x11_searched_through\"\xd7\x03\n" +
 	"\vReadRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
@@ -1826,8 +1879,11 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fskip_expired\x18\t \x01(\bR\vskipExpired\x12,\n" +
 	"\x0fexpired_through\x18\n" +
 	" \x01(\x04H\x00R\x0eexpiredThrough\x88\x01\x01\x12'\n" +
-	"\x0fexpiry_checksum\x18\v \x01(\x04R\x0eexpiryChecksumB\x12\n" +
-	"\x10_expired_through\"\xa6\x02\n" +
+	"\x0fexpiry_checksum\x18\v \x01(\x04R\x0eexpiryChecksum\x12\x12\n" +
+	"\x04tags\x18\f \x03(\tR\x04tags\x12&\n" +
+	"\funtil_micros\x18\r \x01(\x04H\x01R\vuntilMicros\x88\x01\x01B\x12\n" +
+	"\x10_expired_throughB\x0f\n" +
+	"\r_until_micros\"\xa6\x02\n" +
 	"\fReadResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +

@@ -151,7 +151,7 @@ type OperationLogServer interface {
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	// Sends a range of committed operations, in one or more messages.
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error
-	// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+	// Serves several short reads of subjects or tags in one call, which costs much less than a Read for each. The reads are independent of each other,
 	// and linearizable. If a proxy does not pass the call, use Read.
 	ReadMany(context.Context, *ReadManyRequest) (*ReadManyResponse, error)
 	// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is.

@@ -1074,7 +1074,7 @@ func (x *RefusedOperation) GetDetails() []byte {
 
 type AppendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 1,024, independent of each other; at most 4 MiB of data, subjects and headers in all.
+	// 1 to 1,024, independent of each other; at most 4 MiB of data, subjects, tags and headers in all.
 	Submissions []*AppendSubmission `protobuf:"bytes,1,rep,name=submissions,proto3" json:"submissions,omitempty"`
 	// Optional, as in SubmitClientRequestRequest.
 	ClientId            string  `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
@@ -1145,7 +1145,7 @@ func (x *AppendRequest) GetWaitFor() WaitFor {
 // Operations that are appended as a whole, with consecutive indexes, or not at all.
 type AppendSubmission struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 1,024; at most 1 MiB with subjects and headers.
+	// 1 to 1,024; at most 1 MiB with subjects, tags and headers.
 	Operations []*NewOperation `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
 	// Up to 64. All have to hold. Earlier submissions of the same request count as appended.
 	Conditions []*Condition `protobuf:"bytes,2,rep,name=conditions,proto3" json:"conditions,omitempty"`
@@ -1218,8 +1218,8 @@ func (x *AppendSubmission) GetIdempotencyKey() string {
 
 // An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "_" and "-".
 //
-// To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
-// headers. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
+// To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers and tags are the
+// future ones. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
 // "schedules" in error_metadata.
 type NewOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1229,6 +1229,9 @@ type NewOperation struct {
 	// "$" are reserved, except those of schedules.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
 	// Up to 32 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
+	//
+	// The further pair "$tags" is no header, but has the operation's tags, joined by commas: "student:7,course:1". There are 1 to 32, each
+	// with 1 to 128 bytes and without control characters. A server without tags refuses this pair, whereas it would drop an unknown field.
 	Headers       map[string]string `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1285,14 +1288,21 @@ func (x *NewOperation) GetHeaders() map[string]string {
 	return nil
 }
 
-// Holds if no operation with the subject has an index above unchanged_since.
+// Holds if no operation that it selects has an index above unchanged_since. It has one of three: subject; or any of subjects, prefixes
+// and tags, which select as the filter of a read does; or all. A server that lacks the last two refuses them, because subject is empty.
 type Condition struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Subject string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
-	// The index through which the client has read the subject. 0: the subject was never used.
+	// The index through which the client has read these operations: searched_through. 0: there is no such operation.
 	UnchangedSince uint64 `protobuf:"varint,2,opt,name=unchanged_since,json=unchangedSince,proto3" json:"unchanged_since,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The conditions of a submission have up to 64 subjects and prefixes in these fields, and up to 64 alternatives of tags.
+	Subjects []string `protobuf:"bytes,3,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	Prefixes []string `protobuf:"bytes,4,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	Tags     []string `protobuf:"bytes,5,rep,name=tags,proto3" json:"tags,omitempty"`
+	// Selects whatever a read without a filter returns.
+	All           bool `protobuf:"varint,6,opt,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Condition) Reset() {
@@ -1337,6 +1347,34 @@ func (x *Condition) GetUnchangedSince() uint64 {
 		return x.UnchangedSince
 	}
 	return 0
+}
+
+func (x *Condition) GetSubjects() []string {
+	if x != nil {
+		return x.Subjects
+	}
+	return nil
+}
+
+func (x *Condition) GetPrefixes() []string {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
+func (x *Condition) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+func (x *Condition) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
 }
 
 type AppendResponse struct {
@@ -1692,10 +1730,14 @@ const file_raftlog_v1_operations_proto_rawDesc = "" +
 	"\aheaders\x18\x03 \x03(\v2%.raftlog.v1.NewOperation.HeadersEntryR\aheaders\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"N\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xac\x01\n" +
 	"\tCondition\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12'\n" +
-	"\x0funchanged_since\x18\x02 \x01(\x04R\x0eunchangedSince\"\x93\x01\n" +
+	"\x0funchanged_since\x18\x02 \x01(\x04R\x0eunchangedSince\x12\x1a\n" +
+	"\bsubjects\x18\x03 \x03(\tR\bsubjects\x12\x1a\n" +
+	"\bprefixes\x18\x04 \x03(\tR\bprefixes\x12\x12\n" +
+	"\x04tags\x18\x05 \x03(\tR\x04tags\x12\x10\n" +
+	"\x03all\x18\x06 \x01(\bR\x03all\"\x93\x01\n" +
 	"\x0eAppendResponse\x129\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x1d.raftlog.v1.SubmissionOutcomeR\boutcomes\x12\x1f\n" +
 	"\vleader_node\x18\x02 \x01(\rR\n" +

@@ -440,6 +440,8 @@ type HistoryQuestion struct {
 	//	*HistoryQuestion_Filter
 	//	*HistoryQuestion_Subject
 	Selection isHistoryQuestion_Selection `protobuf_oneof:"selection"`
+	// Of that selection, only the operations that match these tags, as in ReadRequest.
+	Tags []string `protobuf:"bytes,23,rep,name=tags,proto3" json:"tags,omitempty"`
 	// Types that are valid to be assigned to Wanted:
 	//
 	//	*HistoryQuestion_OperationsBytes
@@ -525,6 +527,13 @@ func (x *HistoryQuestion) GetSubject() string {
 		}
 	}
 	return ""
+}
+
+func (x *HistoryQuestion) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
 }
 
 func (x *HistoryQuestion) GetWanted() isHistoryQuestion_Wanted {
@@ -2054,8 +2063,10 @@ type LookUpSubjectsRequest struct {
 	ClusterId uint64 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The search has to reach at least this operation.
 	Through uint64 `protobuf:"varint,2,opt,name=through,proto3" json:"through,omitempty"`
-	// At most 4,096.
-	Conditions    []*Condition `protobuf:"bytes,3,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// Each has a subject. At most 4,096, together with the filters.
+	Conditions []*Condition `protobuf:"bytes,3,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// Each has tags or prefixes.
+	Filters       []*Condition `protobuf:"bytes,4,rep,name=filters,proto3" json:"filters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2111,6 +2122,13 @@ func (x *LookUpSubjectsRequest) GetConditions() []*Condition {
 	return nil
 }
 
+func (x *LookUpSubjectsRequest) GetFilters() []*Condition {
+	if x != nil {
+		return x.Filters
+	}
+	return nil
+}
+
 type LookUpSubjectsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// For each condition, the last operation with its subject, if that is above unchanged_since; otherwise 0.
@@ -2120,8 +2138,10 @@ type LookUpSubjectsResponse struct {
 	SearchedThrough uint64 `protobuf:"varint,3,opt,name=searched_through,json=searchedThrough,proto3" json:"searched_through,omitempty"`
 	// For each condition, the cutoff of its subject, or 0. Empty if nothing has expired.
 	ExpiredThrough []uint64 `protobuf:"varint,4,rep,packed,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// One for each filter.
+	Filters       []*SearchedFilter `protobuf:"bytes,5,rep,name=filters,proto3" json:"filters,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LookUpSubjectsResponse) Reset() {
@@ -2182,6 +2202,86 @@ func (x *LookUpSubjectsResponse) GetExpiredThrough() []uint64 {
 	return nil
 }
 
+func (x *LookUpSubjectsResponse) GetFilters() []*SearchedFilter {
+	if x != nil {
+		return x.Filters
+	}
+	return nil
+}
+
+// The search for a filter goes forward from unchanged_since, and ends at the first match, or when its time is up.
+type SearchedFilter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// No operation from first_index up to here matches.
+	SearchedThrough uint64 `protobuf:"varint,1,opt,name=searched_through,json=searchedThrough,proto3" json:"searched_through,omitempty"`
+	// Present if the next operation matches: its subject.
+	MatchSubject *string `protobuf:"bytes,2,opt,name=match_subject,json=matchSubject,proto3,oneof" json:"match_subject,omitempty"`
+	// The first operation that was searched. Earlier operations were dropped.
+	FirstIndex uint64 `protobuf:"varint,3,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
+	// The highest cutoff that the filter overlaps, or 0.
+	ExpiredThrough uint64 `protobuf:"varint,4,opt,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *SearchedFilter) Reset() {
+	*x = SearchedFilter{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchedFilter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchedFilter) ProtoMessage() {}
+
+func (x *SearchedFilter) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchedFilter.ProtoReflect.Descriptor instead.
+func (*SearchedFilter) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *SearchedFilter) GetSearchedThrough() uint64 {
+	if x != nil {
+		return x.SearchedThrough
+	}
+	return 0
+}
+
+func (x *SearchedFilter) GetMatchSubject() string {
+	if x != nil && x.MatchSubject != nil {
+		return *x.MatchSubject
+	}
+	return ""
+}
+
+func (x *SearchedFilter) GetFirstIndex() uint64 {
+	if x != nil {
+		return x.FirstIndex
+	}
+	return 0
+}
+
+func (x *SearchedFilter) GetExpiredThrough() uint64 {
+	if x != nil {
+		return x.ExpiredThrough
+	}
+	return 0
+}
+
 type ReplicateLogRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -2212,7 +2312,7 @@ type ReplicateLogRequest struct {
 
 func (x *ReplicateLogRequest) Reset() {
 	*x = ReplicateLogRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2224,7 +2324,7 @@ func (x *ReplicateLogRequest) String() string {
 func (*ReplicateLogRequest) ProtoMessage() {}
 
 func (x *ReplicateLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2237,7 +2337,7 @@ func (x *ReplicateLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogRequest.ProtoReflect.Descriptor instead.
 func (*ReplicateLogRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReplicateLogRequest) GetMessage() isReplicateLogRequest_Message {
@@ -2556,7 +2656,7 @@ type NodeHello struct {
 
 func (x *NodeHello) Reset() {
 	*x = NodeHello{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2568,7 +2668,7 @@ func (x *NodeHello) String() string {
 func (*NodeHello) ProtoMessage() {}
 
 func (x *NodeHello) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2581,7 +2681,7 @@ func (x *NodeHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHello.ProtoReflect.Descriptor instead.
 func (*NodeHello) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NodeHello) GetClusterId() uint64 {
@@ -2631,7 +2731,7 @@ type Parent struct {
 
 func (x *Parent) Reset() {
 	*x = Parent{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +2743,7 @@ func (x *Parent) String() string {
 func (*Parent) ProtoMessage() {}
 
 func (x *Parent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2656,7 +2756,7 @@ func (x *Parent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parent.ProtoReflect.Descriptor instead.
 func (*Parent) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Parent) GetClusterId() uint64 {
@@ -2705,7 +2805,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2717,7 +2817,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2730,7 +2830,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Start) GetAction() isStart_Action {
@@ -2855,7 +2955,7 @@ type PackedFeed struct {
 
 func (x *PackedFeed) Reset() {
 	*x = PackedFeed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +2967,7 @@ func (x *PackedFeed) String() string {
 func (*PackedFeed) ProtoMessage() {}
 
 func (x *PackedFeed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +2980,7 @@ func (x *PackedFeed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedFeed.ProtoReflect.Descriptor instead.
 func (*PackedFeed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PackedFeed) GetEntries() []byte {
@@ -2923,7 +3023,7 @@ type TakeSnapshot struct {
 
 func (x *TakeSnapshot) Reset() {
 	*x = TakeSnapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2935,7 +3035,7 @@ func (x *TakeSnapshot) String() string {
 func (*TakeSnapshot) ProtoMessage() {}
 
 func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2948,7 +3048,7 @@ func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshot.ProtoReflect.Descriptor instead.
 func (*TakeSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TakeSnapshot) GetId() uint64 {
@@ -2971,7 +3071,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2983,7 +3083,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2996,7 +3096,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Snapshot) GetPlace() *Place {
@@ -3030,7 +3130,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3042,7 +3142,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3055,7 +3155,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SnapshotChunk) GetId() uint64 {
@@ -3096,7 +3196,7 @@ type SnapshotKept struct {
 
 func (x *SnapshotKept) Reset() {
 	*x = SnapshotKept{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3108,7 +3208,7 @@ func (x *SnapshotKept) String() string {
 func (*SnapshotKept) ProtoMessage() {}
 
 func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3121,7 +3221,7 @@ func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotKept.ProtoReflect.Descriptor instead.
 func (*SnapshotKept) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SnapshotKept) GetIndex() uint64 {
@@ -3144,7 +3244,7 @@ type ReadIndexAnswer struct {
 
 func (x *ReadIndexAnswer) Reset() {
 	*x = ReadIndexAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3156,7 +3256,7 @@ func (x *ReadIndexAnswer) String() string {
 func (*ReadIndexAnswer) ProtoMessage() {}
 
 func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3169,7 +3269,7 @@ func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexAnswer.ProtoReflect.Descriptor instead.
 func (*ReadIndexAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReadIndexAnswer) GetId() uint64 {
@@ -3206,7 +3306,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3218,7 +3318,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3331,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Query) GetId() uint64 {
@@ -3259,7 +3359,7 @@ type ResultsWanted struct {
 
 func (x *ResultsWanted) Reset() {
 	*x = ResultsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3371,7 @@ func (x *ResultsWanted) String() string {
 func (*ResultsWanted) ProtoMessage() {}
 
 func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3384,7 @@ func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultsWanted.ProtoReflect.Descriptor instead.
 func (*ResultsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ResultsWanted) GetIndexes() []uint64 {
@@ -3315,7 +3415,7 @@ type Leading struct {
 
 func (x *Leading) Reset() {
 	*x = Leading{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3327,7 +3427,7 @@ func (x *Leading) String() string {
 func (*Leading) ProtoMessage() {}
 
 func (x *Leading) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3340,7 +3440,7 @@ func (x *Leading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leading.ProtoReflect.Descriptor instead.
 func (*Leading) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Leading) GetLeads() bool {
@@ -3378,7 +3478,7 @@ type CommittedParking struct {
 
 func (x *CommittedParking) Reset() {
 	*x = CommittedParking{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3390,7 +3490,7 @@ func (x *CommittedParking) String() string {
 func (*CommittedParking) ProtoMessage() {}
 
 func (x *CommittedParking) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3403,7 +3503,7 @@ func (x *CommittedParking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedParking.ProtoReflect.Descriptor instead.
 func (*CommittedParking) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CommittedParking) GetSet() []byte {
@@ -3442,7 +3542,7 @@ type ReplicatorProposal struct {
 
 func (x *ReplicatorProposal) Reset() {
 	*x = ReplicatorProposal{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3454,7 +3554,7 @@ func (x *ReplicatorProposal) String() string {
 func (*ReplicatorProposal) ProtoMessage() {}
 
 func (x *ReplicatorProposal) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3467,7 +3567,7 @@ func (x *ReplicatorProposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatorProposal.ProtoReflect.Descriptor instead.
 func (*ReplicatorProposal) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReplicatorProposal) GetEpoch() uint64 {
@@ -3595,7 +3695,7 @@ type ProposalAnswer struct {
 
 func (x *ProposalAnswer) Reset() {
 	*x = ProposalAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3607,7 +3707,7 @@ func (x *ProposalAnswer) String() string {
 func (*ProposalAnswer) ProtoMessage() {}
 
 func (x *ProposalAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3620,7 +3720,7 @@ func (x *ProposalAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposalAnswer.ProtoReflect.Descriptor instead.
 func (*ProposalAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ProposalAnswer) GetProposer() Proposer {
@@ -3699,7 +3799,7 @@ type ConsumersControl struct {
 
 func (x *ConsumersControl) Reset() {
 	*x = ConsumersControl{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3811,7 @@ func (x *ConsumersControl) String() string {
 func (*ConsumersControl) ProtoMessage() {}
 
 func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3824,7 @@ func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersControl.ProtoReflect.Descriptor instead.
 func (*ConsumersControl) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ConsumersControl) GetEvent() isConsumersControl_Event {
@@ -3878,7 +3978,7 @@ type ConsumersCheckpoint struct {
 
 func (x *ConsumersCheckpoint) Reset() {
 	*x = ConsumersCheckpoint{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +3990,7 @@ func (x *ConsumersCheckpoint) String() string {
 func (*ConsumersCheckpoint) ProtoMessage() {}
 
 func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +4003,7 @@ func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersCheckpoint.ProtoReflect.Descriptor instead.
 func (*ConsumersCheckpoint) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ConsumersCheckpoint) GetChanges() []byte {
@@ -3946,7 +4046,7 @@ type ExpiryReviewRequest struct {
 
 func (x *ExpiryReviewRequest) Reset() {
 	*x = ExpiryReviewRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +4058,7 @@ func (x *ExpiryReviewRequest) String() string {
 func (*ExpiryReviewRequest) ProtoMessage() {}
 
 func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +4071,7 @@ func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryReviewRequest.ProtoReflect.Descriptor instead.
 func (*ExpiryReviewRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ExpiryReviewRequest) GetRules() []string {
@@ -4048,7 +4148,7 @@ type ExpiryReviewResponse struct {
 
 func (x *ExpiryReviewResponse) Reset() {
 	*x = ExpiryReviewResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4060,7 +4160,7 @@ func (x *ExpiryReviewResponse) String() string {
 func (*ExpiryReviewResponse) ProtoMessage() {}
 
 func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4073,7 +4173,7 @@ func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryReviewResponse.ProtoReflect.Descriptor instead.
 func (*ExpiryReviewResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ExpiryReviewResponse) GetEpoch() uint64 {
@@ -4109,7 +4209,7 @@ type ScheduleBatch struct {
 
 func (x *ScheduleBatch) Reset() {
 	*x = ScheduleBatch{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4221,7 @@ func (x *ScheduleBatch) String() string {
 func (*ScheduleBatch) ProtoMessage() {}
 
 func (x *ScheduleBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4234,7 @@ func (x *ScheduleBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatch.ProtoReflect.Descriptor instead.
 func (*ScheduleBatch) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ScheduleBatch) GetReadThrough() uint64 {
@@ -4186,7 +4286,7 @@ type ScheduleBatchFiring struct {
 
 func (x *ScheduleBatchFiring) Reset() {
 	*x = ScheduleBatchFiring{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4198,7 +4298,7 @@ func (x *ScheduleBatchFiring) String() string {
 func (*ScheduleBatchFiring) ProtoMessage() {}
 
 func (x *ScheduleBatchFiring) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4211,7 +4311,7 @@ func (x *ScheduleBatchFiring) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatchFiring.ProtoReflect.Descriptor instead.
 func (*ScheduleBatchFiring) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ScheduleBatchFiring) GetDueTimeMicros() uint64 {
@@ -4254,7 +4354,7 @@ type ScheduleBatchCursor struct {
 
 func (x *ScheduleBatchCursor) Reset() {
 	*x = ScheduleBatchCursor{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4266,7 +4366,7 @@ func (x *ScheduleBatchCursor) String() string {
 func (*ScheduleBatchCursor) ProtoMessage() {}
 
 func (x *ScheduleBatchCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4279,7 +4379,7 @@ func (x *ScheduleBatchCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatchCursor.ProtoReflect.Descriptor instead.
 func (*ScheduleBatchCursor) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ScheduleBatchCursor) GetCluster() uint64 {
@@ -4317,7 +4417,7 @@ type OutputsWanted struct {
 
 func (x *OutputsWanted) Reset() {
 	*x = OutputsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4429,7 @@ func (x *OutputsWanted) String() string {
 func (*OutputsWanted) ProtoMessage() {}
 
 func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4442,7 @@ func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputsWanted.ProtoReflect.Descriptor instead.
 func (*OutputsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *OutputsWanted) GetAfter() uint64 {
@@ -4374,7 +4474,7 @@ type EmittedOutputs struct {
 
 func (x *EmittedOutputs) Reset() {
 	*x = EmittedOutputs{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4386,7 +4486,7 @@ func (x *EmittedOutputs) String() string {
 func (*EmittedOutputs) ProtoMessage() {}
 
 func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4399,7 +4499,7 @@ func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmittedOutputs.ProtoReflect.Descriptor instead.
 func (*EmittedOutputs) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *EmittedOutputs) GetAfter() uint64 {
@@ -4446,7 +4546,7 @@ type ReplicateLogResponse struct {
 
 func (x *ReplicateLogResponse) Reset() {
 	*x = ReplicateLogResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4458,7 +4558,7 @@ func (x *ReplicateLogResponse) String() string {
 func (*ReplicateLogResponse) ProtoMessage() {}
 
 func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4471,7 +4571,7 @@ func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogResponse.ProtoReflect.Descriptor instead.
 func (*ReplicateLogResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReplicateLogResponse) GetMessage() isReplicateLogResponse_Message {
@@ -4682,7 +4782,7 @@ type VolumeUsage struct {
 
 func (x *VolumeUsage) Reset() {
 	*x = VolumeUsage{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4694,7 +4794,7 @@ func (x *VolumeUsage) String() string {
 func (*VolumeUsage) ProtoMessage() {}
 
 func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4707,7 +4807,7 @@ func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
 func (*VolumeUsage) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *VolumeUsage) GetBytes() uint64 {
@@ -4748,7 +4848,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4760,7 +4860,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4773,7 +4873,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Results) GetResults() []*OperationResult {
@@ -4801,7 +4901,7 @@ type OperationResult struct {
 
 func (x *OperationResult) Reset() {
 	*x = OperationResult{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4813,7 +4913,7 @@ func (x *OperationResult) String() string {
 func (*OperationResult) ProtoMessage() {}
 
 func (x *OperationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4826,7 +4926,7 @@ func (x *OperationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationResult.ProtoReflect.Descriptor instead.
 func (*OperationResult) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *OperationResult) GetIndex() uint64 {
@@ -4877,7 +4977,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4889,7 +4989,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4902,7 +5002,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Place) GetIndex() uint64 {
@@ -4967,7 +5067,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4979,7 +5079,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4992,7 +5092,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Position) GetClusterId() uint64 {
@@ -5126,7 +5226,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5238,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5251,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Progress) GetLastIndex() uint64 {
@@ -5256,7 +5356,7 @@ type SealHistory struct {
 
 func (x *SealHistory) Reset() {
 	*x = SealHistory{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5268,7 +5368,7 @@ func (x *SealHistory) String() string {
 func (*SealHistory) ProtoMessage() {}
 
 func (x *SealHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5281,7 +5381,7 @@ func (x *SealHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealHistory.ProtoReflect.Descriptor instead.
 func (*SealHistory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{51}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SealHistory) GetRetainAll() bool {
@@ -5300,7 +5400,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5312,7 +5412,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5325,7 +5425,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{52}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReadIndexRequest) GetId() uint64 {
@@ -5353,7 +5453,7 @@ type QueryAnswer struct {
 
 func (x *QueryAnswer) Reset() {
 	*x = QueryAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5365,7 +5465,7 @@ func (x *QueryAnswer) String() string {
 func (*QueryAnswer) ProtoMessage() {}
 
 func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5378,7 +5478,7 @@ func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAnswer.ProtoReflect.Descriptor instead.
 func (*QueryAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{53}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *QueryAnswer) GetId() uint64 {
@@ -5427,7 +5527,7 @@ type QueryRefused struct {
 
 func (x *QueryRefused) Reset() {
 	*x = QueryRefused{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5439,7 +5539,7 @@ func (x *QueryRefused) String() string {
 func (*QueryRefused) ProtoMessage() {}
 
 func (x *QueryRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5452,7 +5552,7 @@ func (x *QueryRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRefused.ProtoReflect.Descriptor instead.
 func (*QueryRefused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{54}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *QueryRefused) GetWhy() QueryRefusal {
@@ -5487,13 +5587,14 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aresults\x18\x04 \x03(\v2\x18.raftlog.v1.ResultHashesR\aresults\"Y\n" +
 	"\x0eHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x127\n" +
-	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xeb\x05\n" +
+	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xff\x05\n" +
 	"\x0fHistoryQuestion\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
 	"\bto_index\x18\x02 \x01(\x04R\atoIndex\x124\n" +
 	"\x06filter\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerFilterH\x00R\x06filter\x12\x1a\n" +
-	"\asubject\x18\x04 \x01(\tH\x00R\asubject\x12+\n" +
+	"\asubject\x18\x04 \x01(\tH\x00R\asubject\x12\x12\n" +
+	"\x04tags\x18\x17 \x03(\tR\x04tags\x12+\n" +
 	"\x10operations_bytes\x18\x05 \x01(\rH\x01R\x0foperationsBytes\x12\x16\n" +
 	"\x05count\x18\x06 \x01(\bH\x01R\x05count\x12#\n" +
 	"\fsince_micros\x18\a \x01(\x04H\x01R\vsinceMicros\x12\x14\n" +
@@ -5609,20 +5710,29 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x06hashes\x18\x01 \x03(\v2..raftlog.v1.HashOperationsResponse.HashesEntryR\x06hashes\x1a9\n" +
 	"\vHashesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\x87\x01\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xb8\x01\n" +
 	"\x15LookUpSubjectsRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x18\n" +
 	"\athrough\x18\x02 \x01(\x04R\athrough\x125\n" +
 	"\n" +
 	"conditions\x18\x03 \x03(\v2\x15.raftlog.v1.ConditionR\n" +
-	"conditions\"\xb0\x01\n" +
+	"conditions\x12/\n" +
+	"\afilters\x18\x04 \x03(\v2\x15.raftlog.v1.ConditionR\afilters\"\xe6\x01\n" +
 	"\x16LookUpSubjectsResponse\x12!\n" +
 	"\flast_indexes\x18\x01 \x03(\x04R\vlastIndexes\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12)\n" +
 	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\x12'\n" +
-	"\x0fexpired_through\x18\x04 \x03(\x04R\x0eexpiredThrough\"\xac\b\n" +
+	"\x0fexpired_through\x18\x04 \x03(\x04R\x0eexpiredThrough\x124\n" +
+	"\afilters\x18\x05 \x03(\v2\x1a.raftlog.v1.SearchedFilterR\afilters\"\xc1\x01\n" +
+	"\x0eSearchedFilter\x12)\n" +
+	"\x10searched_through\x18\x01 \x01(\x04R\x0fsearchedThrough\x12(\n" +
+	"\rmatch_subject\x18\x02 \x01(\tH\x00R\fmatchSubject\x88\x01\x01\x12\x1f\n" +
+	"\vfirst_index\x18\x03 \x01(\x04R\n" +
+	"firstIndex\x12'\n" +
+	"\x0fexpired_through\x18\x04 \x01(\x04R\x0eexpiredThroughB\x10\n" +
+	"\x0e_match_subject\"\xac\b\n" +
 	"\x13ReplicateLogRequest\x12-\n" +
 	"\x05hello\x18\x01 \x01(\v2\x15.raftlog.v1.NodeHelloH\x00R\x05hello\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.raftlog.v1.StartH\x00R\x05start\x12<\n" +
@@ -5924,7 +6034,7 @@ func file_raftlog_v1_replicator_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(Proposer)(0),                    // 0: raftlog.v1.Proposer
 	(AppendRejection)(0),             // 1: raftlog.v1.AppendRejection
@@ -5949,213 +6059,216 @@ var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(*HashOperationsResponse)(nil),   // 20: raftlog.v1.HashOperationsResponse
 	(*LookUpSubjectsRequest)(nil),    // 21: raftlog.v1.LookUpSubjectsRequest
 	(*LookUpSubjectsResponse)(nil),   // 22: raftlog.v1.LookUpSubjectsResponse
-	(*ReplicateLogRequest)(nil),      // 23: raftlog.v1.ReplicateLogRequest
-	(*NodeHello)(nil),                // 24: raftlog.v1.NodeHello
-	(*Parent)(nil),                   // 25: raftlog.v1.Parent
-	(*Start)(nil),                    // 26: raftlog.v1.Start
-	(*PackedFeed)(nil),               // 27: raftlog.v1.PackedFeed
-	(*TakeSnapshot)(nil),             // 28: raftlog.v1.TakeSnapshot
-	(*Snapshot)(nil),                 // 29: raftlog.v1.Snapshot
-	(*SnapshotChunk)(nil),            // 30: raftlog.v1.SnapshotChunk
-	(*SnapshotKept)(nil),             // 31: raftlog.v1.SnapshotKept
-	(*ReadIndexAnswer)(nil),          // 32: raftlog.v1.ReadIndexAnswer
-	(*Query)(nil),                    // 33: raftlog.v1.Query
-	(*ResultsWanted)(nil),            // 34: raftlog.v1.ResultsWanted
-	(*Leading)(nil),                  // 35: raftlog.v1.Leading
-	(*CommittedParking)(nil),         // 36: raftlog.v1.CommittedParking
-	(*ReplicatorProposal)(nil),       // 37: raftlog.v1.ReplicatorProposal
-	(*ProposalAnswer)(nil),           // 38: raftlog.v1.ProposalAnswer
-	(*ConsumersControl)(nil),         // 39: raftlog.v1.ConsumersControl
-	(*ConsumersCheckpoint)(nil),      // 40: raftlog.v1.ConsumersCheckpoint
-	(*ExpiryReviewRequest)(nil),      // 41: raftlog.v1.ExpiryReviewRequest
-	(*ExpiryReviewResponse)(nil),     // 42: raftlog.v1.ExpiryReviewResponse
-	(*ScheduleBatch)(nil),            // 43: raftlog.v1.ScheduleBatch
-	(*ScheduleBatchFiring)(nil),      // 44: raftlog.v1.ScheduleBatchFiring
-	(*ScheduleBatchCursor)(nil),      // 45: raftlog.v1.ScheduleBatchCursor
-	(*OutputsWanted)(nil),            // 46: raftlog.v1.OutputsWanted
-	(*EmittedOutputs)(nil),           // 47: raftlog.v1.EmittedOutputs
-	(*ReplicateLogResponse)(nil),     // 48: raftlog.v1.ReplicateLogResponse
-	(*VolumeUsage)(nil),              // 49: raftlog.v1.VolumeUsage
-	(*Results)(nil),                  // 50: raftlog.v1.Results
-	(*OperationResult)(nil),          // 51: raftlog.v1.OperationResult
-	(*Place)(nil),                    // 52: raftlog.v1.Place
-	(*Position)(nil),                 // 53: raftlog.v1.Position
-	(*Progress)(nil),                 // 54: raftlog.v1.Progress
-	(*SealHistory)(nil),              // 55: raftlog.v1.SealHistory
-	(*ReadIndexRequest)(nil),         // 56: raftlog.v1.ReadIndexRequest
-	(*QueryAnswer)(nil),              // 57: raftlog.v1.QueryAnswer
-	(*QueryRefused)(nil),             // 58: raftlog.v1.QueryRefused
-	nil,                              // 59: raftlog.v1.CopiedOperations.CutoffsEntry
-	nil,                              // 60: raftlog.v1.HashOperationsResponse.HashesEntry
-	(*ResultHashes)(nil),             // 61: raftlog.v1.ResultHashes
-	(*ConsumerFilter)(nil),           // 62: raftlog.v1.ConsumerFilter
-	(*EraseRequest)(nil),             // 63: raftlog.v1.EraseRequest
-	(*GetErasureRequest)(nil),        // 64: raftlog.v1.GetErasureRequest
-	(*EraseResponse)(nil),            // 65: raftlog.v1.EraseResponse
-	(*MemberErasure)(nil),            // 66: raftlog.v1.MemberErasure
-	(*DeclareConsumerRequest)(nil),   // 67: raftlog.v1.DeclareConsumerRequest
-	(*GetConsumerRequest)(nil),       // 68: raftlog.v1.GetConsumerRequest
-	(*ListConsumersRequest)(nil),     // 69: raftlog.v1.ListConsumersRequest
-	(*DeleteConsumerRequest)(nil),    // 70: raftlog.v1.DeleteConsumerRequest
-	(*PullRequest)(nil),              // 71: raftlog.v1.PullRequest
-	(*AcknowledgeRequest)(nil),       // 72: raftlog.v1.AcknowledgeRequest
-	(*ListQueuesRequest)(nil),        // 73: raftlog.v1.ListQueuesRequest
-	(*RetryQueuesRequest)(nil),       // 74: raftlog.v1.RetryQueuesRequest
-	(*DropOperationsRequest)(nil),    // 75: raftlog.v1.DropOperationsRequest
-	(*ResetConsumerRequest)(nil),     // 76: raftlog.v1.ResetConsumerRequest
-	(*PauseConsumerRequest)(nil),     // 77: raftlog.v1.PauseConsumerRequest
-	(*ResumeConsumerRequest)(nil),    // 78: raftlog.v1.ResumeConsumerRequest
-	(*RedeliverRequest)(nil),         // 79: raftlog.v1.RedeliverRequest
-	(*DeclareConsumerResponse)(nil),  // 80: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 81: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 82: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 83: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 84: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 85: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 86: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 87: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 88: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 89: raftlog.v1.ResetConsumerResponse
-	(*PauseConsumerResponse)(nil),    // 90: raftlog.v1.PauseConsumerResponse
-	(*ResumeConsumerResponse)(nil),   // 91: raftlog.v1.ResumeConsumerResponse
-	(*RedeliverResponse)(nil),        // 92: raftlog.v1.RedeliverResponse
-	(*Condition)(nil),                // 93: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 94: raftlog.v1.OperationTrace
-	(*PrefixExpiry)(nil),             // 95: raftlog.v1.PrefixExpiry
-	(*ExecutorStatus)(nil),           // 96: raftlog.v1.ExecutorStatus
-	(*ArchiverCall)(nil),             // 97: raftlog.v1.ArchiverCall
-	(ExecutionOutcome)(0),            // 98: raftlog.v1.ExecutionOutcome
-	(*RetentionCap)(nil),             // 99: raftlog.v1.RetentionCap
-	(*KeptHistory)(nil),              // 100: raftlog.v1.KeptHistory
-	(*ListParkedRequest)(nil),        // 101: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),  // 102: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),       // 103: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil), // 104: raftlog.v1.ControlExecutionResponse
+	(*SearchedFilter)(nil),           // 23: raftlog.v1.SearchedFilter
+	(*ReplicateLogRequest)(nil),      // 24: raftlog.v1.ReplicateLogRequest
+	(*NodeHello)(nil),                // 25: raftlog.v1.NodeHello
+	(*Parent)(nil),                   // 26: raftlog.v1.Parent
+	(*Start)(nil),                    // 27: raftlog.v1.Start
+	(*PackedFeed)(nil),               // 28: raftlog.v1.PackedFeed
+	(*TakeSnapshot)(nil),             // 29: raftlog.v1.TakeSnapshot
+	(*Snapshot)(nil),                 // 30: raftlog.v1.Snapshot
+	(*SnapshotChunk)(nil),            // 31: raftlog.v1.SnapshotChunk
+	(*SnapshotKept)(nil),             // 32: raftlog.v1.SnapshotKept
+	(*ReadIndexAnswer)(nil),          // 33: raftlog.v1.ReadIndexAnswer
+	(*Query)(nil),                    // 34: raftlog.v1.Query
+	(*ResultsWanted)(nil),            // 35: raftlog.v1.ResultsWanted
+	(*Leading)(nil),                  // 36: raftlog.v1.Leading
+	(*CommittedParking)(nil),         // 37: raftlog.v1.CommittedParking
+	(*ReplicatorProposal)(nil),       // 38: raftlog.v1.ReplicatorProposal
+	(*ProposalAnswer)(nil),           // 39: raftlog.v1.ProposalAnswer
+	(*ConsumersControl)(nil),         // 40: raftlog.v1.ConsumersControl
+	(*ConsumersCheckpoint)(nil),      // 41: raftlog.v1.ConsumersCheckpoint
+	(*ExpiryReviewRequest)(nil),      // 42: raftlog.v1.ExpiryReviewRequest
+	(*ExpiryReviewResponse)(nil),     // 43: raftlog.v1.ExpiryReviewResponse
+	(*ScheduleBatch)(nil),            // 44: raftlog.v1.ScheduleBatch
+	(*ScheduleBatchFiring)(nil),      // 45: raftlog.v1.ScheduleBatchFiring
+	(*ScheduleBatchCursor)(nil),      // 46: raftlog.v1.ScheduleBatchCursor
+	(*OutputsWanted)(nil),            // 47: raftlog.v1.OutputsWanted
+	(*EmittedOutputs)(nil),           // 48: raftlog.v1.EmittedOutputs
+	(*ReplicateLogResponse)(nil),     // 49: raftlog.v1.ReplicateLogResponse
+	(*VolumeUsage)(nil),              // 50: raftlog.v1.VolumeUsage
+	(*Results)(nil),                  // 51: raftlog.v1.Results
+	(*OperationResult)(nil),          // 52: raftlog.v1.OperationResult
+	(*Place)(nil),                    // 53: raftlog.v1.Place
+	(*Position)(nil),                 // 54: raftlog.v1.Position
+	(*Progress)(nil),                 // 55: raftlog.v1.Progress
+	(*SealHistory)(nil),              // 56: raftlog.v1.SealHistory
+	(*ReadIndexRequest)(nil),         // 57: raftlog.v1.ReadIndexRequest
+	(*QueryAnswer)(nil),              // 58: raftlog.v1.QueryAnswer
+	(*QueryRefused)(nil),             // 59: raftlog.v1.QueryRefused
+	nil,                              // 60: raftlog.v1.CopiedOperations.CutoffsEntry
+	nil,                              // 61: raftlog.v1.HashOperationsResponse.HashesEntry
+	(*ResultHashes)(nil),             // 62: raftlog.v1.ResultHashes
+	(*ConsumerFilter)(nil),           // 63: raftlog.v1.ConsumerFilter
+	(*EraseRequest)(nil),             // 64: raftlog.v1.EraseRequest
+	(*GetErasureRequest)(nil),        // 65: raftlog.v1.GetErasureRequest
+	(*EraseResponse)(nil),            // 66: raftlog.v1.EraseResponse
+	(*MemberErasure)(nil),            // 67: raftlog.v1.MemberErasure
+	(*DeclareConsumerRequest)(nil),   // 68: raftlog.v1.DeclareConsumerRequest
+	(*GetConsumerRequest)(nil),       // 69: raftlog.v1.GetConsumerRequest
+	(*ListConsumersRequest)(nil),     // 70: raftlog.v1.ListConsumersRequest
+	(*DeleteConsumerRequest)(nil),    // 71: raftlog.v1.DeleteConsumerRequest
+	(*PullRequest)(nil),              // 72: raftlog.v1.PullRequest
+	(*AcknowledgeRequest)(nil),       // 73: raftlog.v1.AcknowledgeRequest
+	(*ListQueuesRequest)(nil),        // 74: raftlog.v1.ListQueuesRequest
+	(*RetryQueuesRequest)(nil),       // 75: raftlog.v1.RetryQueuesRequest
+	(*DropOperationsRequest)(nil),    // 76: raftlog.v1.DropOperationsRequest
+	(*ResetConsumerRequest)(nil),     // 77: raftlog.v1.ResetConsumerRequest
+	(*PauseConsumerRequest)(nil),     // 78: raftlog.v1.PauseConsumerRequest
+	(*ResumeConsumerRequest)(nil),    // 79: raftlog.v1.ResumeConsumerRequest
+	(*RedeliverRequest)(nil),         // 80: raftlog.v1.RedeliverRequest
+	(*DeclareConsumerResponse)(nil),  // 81: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 82: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 83: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 84: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 85: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 86: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 87: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 88: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 89: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 90: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerResponse)(nil),    // 91: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerResponse)(nil),   // 92: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverResponse)(nil),        // 93: raftlog.v1.RedeliverResponse
+	(*Condition)(nil),                // 94: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 95: raftlog.v1.OperationTrace
+	(*PrefixExpiry)(nil),             // 96: raftlog.v1.PrefixExpiry
+	(*ExecutorStatus)(nil),           // 97: raftlog.v1.ExecutorStatus
+	(*ArchiverCall)(nil),             // 98: raftlog.v1.ArchiverCall
+	(ExecutionOutcome)(0),            // 99: raftlog.v1.ExecutionOutcome
+	(*RetentionCap)(nil),             // 100: raftlog.v1.RetentionCap
+	(*KeptHistory)(nil),              // 101: raftlog.v1.KeptHistory
+	(*ListParkedRequest)(nil),        // 102: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),  // 103: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),       // 104: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil), // 105: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
-	61,  // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
+	62,  // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
 	7,   // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	62,  // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
-	63,  // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
-	64,  // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
-	63,  // 5: raftlog.v1.HistoryQuestion.withdrawn_settings:type_name -> raftlog.v1.EraseRequest
-	63,  // 6: raftlog.v1.HistoryQuestion.old_imports:type_name -> raftlog.v1.EraseRequest
+	63,  // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
+	64,  // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
+	65,  // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
+	64,  // 5: raftlog.v1.HistoryQuestion.withdrawn_settings:type_name -> raftlog.v1.EraseRequest
+	64,  // 6: raftlog.v1.HistoryQuestion.old_imports:type_name -> raftlog.v1.EraseRequest
 	10,  // 7: raftlog.v1.HistoryQuestion.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperations
 	9,   // 8: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
 	12,  // 9: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
-	65,  // 10: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
-	66,  // 11: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
+	66,  // 10: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
+	67,  // 11: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
 	11,  // 12: raftlog.v1.HistoryPart.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperationOutcome
-	59,  // 13: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
-	52,  // 14: raftlog.v1.CopiedOperations.source_base:type_name -> raftlog.v1.Place
+	60,  // 13: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
+	53,  // 14: raftlog.v1.CopiedOperations.source_base:type_name -> raftlog.v1.Place
 	7,   // 15: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
 	8,   // 16: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
 	17,  // 17: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
-	67,  // 18: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
-	68,  // 19: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
-	69,  // 20: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
-	70,  // 21: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
-	71,  // 22: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
-	72,  // 23: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
-	73,  // 24: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
-	74,  // 25: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
-	75,  // 26: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
-	76,  // 27: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	77,  // 28: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
-	78,  // 29: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
-	79,  // 30: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
-	80,  // 31: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	81,  // 32: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	82,  // 33: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	83,  // 34: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	84,  // 35: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	85,  // 36: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	86,  // 37: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	87,  // 38: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	88,  // 39: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	89,  // 40: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	90,  // 41: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
-	91,  // 42: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
-	92,  // 43: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
-	60,  // 44: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	93,  // 45: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	24,  // 46: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	26,  // 47: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	32,  // 48: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	28,  // 49: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	30,  // 50: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	31,  // 51: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	33,  // 52: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	34,  // 53: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	35,  // 54: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	36,  // 55: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	27,  // 56: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	39,  // 57: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	46,  // 58: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	55,  // 59: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
-	12,  // 60: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
-	38,  // 61: raftlog.v1.ReplicateLogRequest.answer:type_name -> raftlog.v1.ProposalAnswer
-	25,  // 62: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	52,  // 63: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
-	29,  // 64: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	52,  // 65: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
-	94,  // 66: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	52,  // 67: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	29,  // 68: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	40,  // 69: raftlog.v1.ReplicatorProposal.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	43,  // 70: raftlog.v1.ReplicatorProposal.firings:type_name -> raftlog.v1.ScheduleBatch
-	47,  // 71: raftlog.v1.ReplicatorProposal.outputs:type_name -> raftlog.v1.EmittedOutputs
-	0,   // 72: raftlog.v1.ProposalAnswer.proposer:type_name -> raftlog.v1.Proposer
-	1,   // 73: raftlog.v1.ProposalAnswer.rejection:type_name -> raftlog.v1.AppendRejection
-	41,  // 74: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
-	95,  // 75: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
-	44,  // 76: raftlog.v1.ScheduleBatch.firings:type_name -> raftlog.v1.ScheduleBatchFiring
-	45,  // 77: raftlog.v1.ScheduleBatch.cursor:type_name -> raftlog.v1.ScheduleBatchCursor
-	2,   // 78: raftlog.v1.ScheduleBatch.obstacle:type_name -> raftlog.v1.ScheduleWalkObstacle
-	53,  // 79: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	54,  // 80: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	56,  // 81: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	30,  // 82: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	57,  // 83: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	50,  // 84: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	96,  // 85: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	37,  // 86: raftlog.v1.ReplicateLogResponse.proposal:type_name -> raftlog.v1.ReplicatorProposal
-	6,   // 87: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	42,  // 88: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
-	97,  // 89: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
-	49,  // 90: raftlog.v1.ReplicateLogResponse.volume:type_name -> raftlog.v1.VolumeUsage
-	51,  // 91: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	98,  // 92: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	52,  // 93: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	52,  // 94: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	99,  // 95: raftlog.v1.Position.cap:type_name -> raftlog.v1.RetentionCap
-	52,  // 96: raftlog.v1.Position.base:type_name -> raftlog.v1.Place
-	100, // 97: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
-	58,  // 98: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	3,   // 99: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	23,  // 100: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	19,  // 101: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	21,  // 102: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	101, // 103: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	102, // 104: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	16,  // 105: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	13,  // 106: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	14,  // 107: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	4,   // 108: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	48,  // 109: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	20,  // 110: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	22,  // 111: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	103, // 112: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	104, // 113: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	18,  // 114: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	8,   // 115: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	15,  // 116: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	5,   // 117: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	109, // [109:118] is the sub-list for method output_type
-	100, // [100:109] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	68,  // 18: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
+	69,  // 19: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
+	70,  // 20: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
+	71,  // 21: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
+	72,  // 22: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
+	73,  // 23: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
+	74,  // 24: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
+	75,  // 25: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
+	76,  // 26: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
+	77,  // 27: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
+	78,  // 28: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
+	79,  // 29: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
+	80,  // 30: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
+	81,  // 31: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	82,  // 32: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	83,  // 33: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	84,  // 34: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	85,  // 35: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	86,  // 36: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	87,  // 37: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	88,  // 38: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	89,  // 39: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	90,  // 40: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	91,  // 41: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
+	92,  // 42: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
+	93,  // 43: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
+	61,  // 44: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	94,  // 45: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	94,  // 46: raftlog.v1.LookUpSubjectsRequest.filters:type_name -> raftlog.v1.Condition
+	23,  // 47: raftlog.v1.LookUpSubjectsResponse.filters:type_name -> raftlog.v1.SearchedFilter
+	25,  // 48: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	27,  // 49: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	33,  // 50: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	29,  // 51: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	31,  // 52: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	32,  // 53: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	34,  // 54: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	35,  // 55: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	36,  // 56: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	37,  // 57: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	28,  // 58: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	40,  // 59: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	47,  // 60: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	56,  // 61: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
+	12,  // 62: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
+	39,  // 63: raftlog.v1.ReplicateLogRequest.answer:type_name -> raftlog.v1.ProposalAnswer
+	26,  // 64: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	53,  // 65: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
+	30,  // 66: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	53,  // 67: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	95,  // 68: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	53,  // 69: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	30,  // 70: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	41,  // 71: raftlog.v1.ReplicatorProposal.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	44,  // 72: raftlog.v1.ReplicatorProposal.firings:type_name -> raftlog.v1.ScheduleBatch
+	48,  // 73: raftlog.v1.ReplicatorProposal.outputs:type_name -> raftlog.v1.EmittedOutputs
+	0,   // 74: raftlog.v1.ProposalAnswer.proposer:type_name -> raftlog.v1.Proposer
+	1,   // 75: raftlog.v1.ProposalAnswer.rejection:type_name -> raftlog.v1.AppendRejection
+	42,  // 76: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
+	96,  // 77: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	45,  // 78: raftlog.v1.ScheduleBatch.firings:type_name -> raftlog.v1.ScheduleBatchFiring
+	46,  // 79: raftlog.v1.ScheduleBatch.cursor:type_name -> raftlog.v1.ScheduleBatchCursor
+	2,   // 80: raftlog.v1.ScheduleBatch.obstacle:type_name -> raftlog.v1.ScheduleWalkObstacle
+	54,  // 81: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	55,  // 82: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	57,  // 83: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	31,  // 84: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	58,  // 85: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	51,  // 86: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	97,  // 87: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	38,  // 88: raftlog.v1.ReplicateLogResponse.proposal:type_name -> raftlog.v1.ReplicatorProposal
+	6,   // 89: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	43,  // 90: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
+	98,  // 91: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
+	50,  // 92: raftlog.v1.ReplicateLogResponse.volume:type_name -> raftlog.v1.VolumeUsage
+	52,  // 93: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	99,  // 94: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	53,  // 95: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	53,  // 96: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	100, // 97: raftlog.v1.Position.cap:type_name -> raftlog.v1.RetentionCap
+	53,  // 98: raftlog.v1.Position.base:type_name -> raftlog.v1.Place
+	101, // 99: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	59,  // 100: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	3,   // 101: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	24,  // 102: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	19,  // 103: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	21,  // 104: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	102, // 105: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	103, // 106: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	16,  // 107: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	13,  // 108: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	14,  // 109: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	4,   // 110: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	49,  // 111: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	20,  // 112: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	22,  // 113: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	104, // 114: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	105, // 115: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	18,  // 116: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	8,   // 117: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	15,  // 118: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	5,   // 119: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	111, // [111:120] is the sub-list for method output_type
+	102, // [102:111] is the sub-list for method input_type
+	102, // [102:102] is the sub-list for extension type_name
+	102, // [102:102] is the sub-list for extension extendee
+	0,   // [0:102] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -6219,7 +6332,8 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerAnswer_Resume)(nil),
 		(*ConsumerAnswer_Redeliver)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[19].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[19].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[20].OneofWrappers = []any{
 		(*ReplicateLogRequest_Hello)(nil),
 		(*ReplicateLogRequest_Start)(nil),
 		(*ReplicateLogRequest_ReadIndex)(nil),
@@ -6240,21 +6354,21 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogRequest_StateSnapshot)(nil),
 		(*ReplicateLogRequest_Answer)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[22].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[23].OneofWrappers = []any{
 		(*Start_ResumeFrom)(nil),
 		(*Start_WaitUntil)(nil),
 		(*Start_Restore)(nil),
 		(*Start_BeginAfter)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[32].OneofWrappers = []any{}
-	file_raftlog_v1_replicator_proto_msgTypes[33].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[33].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[34].OneofWrappers = []any{
 		(*ReplicatorProposal_Checkpoint)(nil),
 		(*ReplicatorProposal_Cutoffs)(nil),
 		(*ReplicatorProposal_Firings)(nil),
 		(*ReplicatorProposal_Outputs)(nil),
 		(*ReplicatorProposal_Parked)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[35].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[36].OneofWrappers = []any{
 		(*ConsumersControl_Load)(nil),
 		(*ConsumersControl_Begin)(nil),
 		(*ConsumersControl_Full)(nil),
@@ -6264,8 +6378,8 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumersControl_ReviewExpiry)(nil),
 		(*ConsumersControl_ClockCorrections)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[39].OneofWrappers = []any{}
-	file_raftlog_v1_replicator_proto_msgTypes[44].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[40].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[45].OneofWrappers = []any{
 		(*ReplicateLogResponse_Position)(nil),
 		(*ReplicateLogResponse_Progress)(nil),
 		(*ReplicateLogResponse_ReadIndex)(nil),
@@ -6279,14 +6393,14 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogResponse_ArchiverCall)(nil),
 		(*ReplicateLogResponse_Volume)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[47].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[48].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_replicator_proto_rawDesc), len(file_raftlog_v1_replicator_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   57,
+			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

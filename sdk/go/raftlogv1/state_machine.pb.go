@@ -226,7 +226,9 @@ type AppliedOperation struct {
 	// The next operation belongs to the same submission. False for the last operation of a submission.
 	SubmissionContinues bool `protobuf:"varint,8,opt,name=submission_continues,json=submissionContinues,proto3" json:"submission_continues,omitempty"`
 	// As in LoggedOperation. If it is not empty, it takes the place of index and time in the cause of an output.
-	DerivedId     string `protobuf:"bytes,9,opt,name=derived_id,json=derivedId,proto3" json:"derived_id,omitempty"`
+	DerivedId string `protobuf:"bytes,9,opt,name=derived_id,json=derivedId,proto3" json:"derived_id,omitempty"`
+	// In byte order.
+	Tags          []string `protobuf:"bytes,10,rep,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -322,6 +324,13 @@ func (x *AppliedOperation) GetDerivedId() string {
 		return x.DerivedId
 	}
 	return ""
+}
+
+func (x *AppliedOperation) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
 }
 
 type ApplyResponse struct {
@@ -1140,7 +1149,8 @@ type StateMachineOutput struct {
 	Data []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
 	// At most 256 bytes without control characters, not beginning with "$"; may be empty.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// At most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters.
+	// At most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters. The further
+	// pair "$tags" has the tags, as in NewOperation.
 	Headers map[string]string `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Tells this output from all others with the same content, and is the same whenever it is emitted again after a restore: such as the
 	// key and the deadline of a timer, and a count. The output's ID comes from it. If it is empty, the ID is INDEX-TIME.
@@ -1228,7 +1238,7 @@ const file_raftlog_v1_state_machine_proto_rawDesc = "" +
 	"\x0fApplyOperations\x12<\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1c.raftlog.v1.AppliedOperationR\n" +
-	"operations\"\xfc\x02\n" +
+	"operations\"\x90\x03\n" +
 	"\x10AppliedOperation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +
@@ -1240,7 +1250,9 @@ const file_raftlog_v1_state_machine_proto_rawDesc = "" +
 	"\tsubmitter\x18\a \x01(\tR\tsubmitter\x121\n" +
 	"\x14submission_continues\x18\b \x01(\bR\x13submissionContinues\x12\x1d\n" +
 	"\n" +
-	"derived_id\x18\t \x01(\tR\tderivedId\x1a:\n" +
+	"derived_id\x18\t \x01(\tR\tderivedId\x12\x12\n" +
+	"\x04tags\x18\n" +
+	" \x03(\tR\x04tags\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbc\x01\n" +

@@ -188,6 +188,7 @@ func (a *applyStream) nextBatch(messages <-chan received) (batch []Operation, en
 				Submitter:           operation.GetSubmitter(),
 				SubmissionContinues: operation.GetSubmissionContinues(),
 				DerivedID:           operation.GetDerivedId(),
+				Tags:                operation.GetTags(),
 			})
 		}
 	}

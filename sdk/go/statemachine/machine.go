@@ -21,7 +21,7 @@ import (
 	"time"
 )
 
-// An Operation is a committed operation. The state machine may keep its data and headers.
+// An Operation is a committed operation. The state machine may keep its data, headers and tags.
 type Operation struct {
 	// Index counts the operations of the log: 1, 2, 3, ...
 	Index   uint64
@@ -38,6 +38,8 @@ type Operation struct {
 	SubmissionContinues bool
 	// DerivedID is set if a schedule has fired the operation, or if it is an output.
 	DerivedID string
+	// Tags are in byte order.
+	Tags []string
 }
 
 // ID tells the operation from all others. It stays after a restore, also if that makes a schedule fire again.

@@ -14,6 +14,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"raftlog.io/sdk/go/internal/tags"
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
@@ -23,7 +24,7 @@ const (
 	subjectBytesMax   = 256
 	headersMax        = 16
 	headersBytesMax   = 4 << 10
-	// queueBytesMax is the limit for data, subjects and headers in a queue, as in the SDKs for Rust and Python.
+	// queueBytesMax is the limit for data, subjects, tags and headers in a queue, as in the SDKs for Rust and Python.
 	queueBytesMax = 64 << 20
 	// An answer to Outputs ends at this number, or once it has this size.
 	answerOutputsMax = 1024
@@ -38,8 +39,10 @@ type Output struct {
 	Subject string `json:"subject"`
 	// Headers are at most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters.
 	Headers map[string]string `json:"headers,omitempty"`
-	// Data are at least 1 byte, and at most 1 MiB together with subject and headers.
+	// Data are at least 1 byte, and at most 1 MiB together with subject, tags and headers.
 	Data []byte `json:"data"`
+	// Tags are at most 32, each with 1 to 128 bytes without commas and control characters.
+	Tags []string `json:"tags,omitempty"`
 }
 
 // An Emitter is a [Machine] with outputs. It keeps them in a queue in its state and its snapshots, and numbers them from 1. For an
@@ -77,14 +80,19 @@ var (
 //
 // The error wraps [ErrInvalidOutput] or [ErrOutputsFull]. Every member gets the same error, so a result may depend on it.
 func (t *Timers) Emit(subject string, data []byte, headers map[string]string) error {
-	output := &Output{Subject: subject, Headers: maps.Clone(headers), Data: bytes.Clone(data)}
+	return t.EmitOutput(Output{Subject: subject, Headers: headers, Data: data})
+}
+
+// EmitOutput is like [Timers.Emit], for an output that may have tags. It keeps no reference to the output.
+func (t *Timers) EmitOutput(output Output) error {
 	if rule := output.brokenRule(); rule != "" {
 		return fmt.Errorf("%w: %s", ErrInvalidOutput, rule)
 	}
+	output = Output{Subject: output.Subject, Headers: maps.Clone(output.Headers), Data: bytes.Clone(output.Data), Tags: tags.Sorted(output.Tags)}
 	if t.outputs.bytes+output.size() > queueBytesMax {
 		return ErrOutputsFull
 	}
-	t.outputs.push(&queuedOutput{*output, t.cause + "#" + strconv.Itoa(t.emitted)})
+	t.outputs.push(&queuedOutput{output, t.cause + "#" + strconv.Itoa(t.emitted)})
 	t.emitted++
 	return nil
 }
@@ -96,7 +104,9 @@ func (o *Output) headerBytes() (sum int) {
 	return sum
 }
 
-func (o *Output) size() int { return len(o.Data) + len(o.Subject) + o.headerBytes() }
+func (o *Output) size() int {
+	return len(o.Data) + len(o.Subject) + tags.Bytes(tags.Sorted(o.Tags)) + o.headerBytes()
+}
 
 // brokenRule is empty for a valid output. It does not depend on the order of the headers.
 func (o *Output) brokenRule() string {
@@ -111,8 +121,11 @@ func (o *Output) brokenRule() string {
 			return "the name of a header consists of a-z, 0-9 and '-', and its value has no control characters"
 		}
 	}
+	if err := tags.Check(o.Tags); err != nil {
+		return err.Error()
+	}
 	if len(o.Data) == 0 || o.size() > operationBytesMax {
-		return "an operation has at least 1 byte of data, and at most 1 MiB with its subject and headers"
+		return "an operation has at least 1 byte of data, and at most 1 MiB with its subject, tags and headers"
 	}
 	return ""
 }
@@ -121,7 +134,8 @@ func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsFunc
 
 // message keeps an invalid output invalid, but makes sure that gRPC can carry it. Otherwise it would hold up all later outputs.
 func (o *Output) message() *raftlogv1.StateMachineOutput {
-	if o.size() > operationBytesMax {
+	// A tag with a comma, or a header with that name, would arrive as valid tags.
+	if _, isForged := o.Headers[tags.Header]; isForged || tags.Check(o.Tags) != nil || o.size() > operationBytesMax {
 		return &raftlogv1.StateMachineOutput{}
 	}
 	const control = "\x00"
@@ -129,6 +143,7 @@ func (o *Output) message() *raftlogv1.StateMachineOutput {
 	for name, value := range o.Headers {
 		message.Headers[strings.ToValidUTF8(name, control)] = strings.ToValidUTF8(value, control)
 	}
+	message.Headers = tags.WithHeaders(o.Tags, message.Headers)
 	return message
 }
 
@@ -227,7 +242,8 @@ func (q *outputQueue) counterpart(logged Operation) int {
 }
 
 func (o *Output) equals(logged Operation) bool {
-	return o.Subject == logged.Subject && bytes.Equal(o.Data, logged.Data) && maps.Equal(o.Headers, logged.Headers)
+	return o.Subject == logged.Subject && bytes.Equal(o.Data, logged.Data) && maps.Equal(o.Headers, logged.Headers) &&
+		slices.Equal(o.Tags, logged.Tags)
 }
 
 // lastOutput needs s.mu.

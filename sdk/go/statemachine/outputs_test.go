@@ -65,6 +65,29 @@ func TestOutputStaysInStateAndSnapshotsUntilTheLogHasIt(t *testing.T) {
 	}
 }
 
+func TestTagsOfAnOutputAreSentStoredAndCompared(t *testing.T) {
+	x := []byte("x")
+	first := InMemory(alarmClock{}).(*memory[alarmClock])
+	if err := first.timers.EmitOutput(Output{Data: x, Tags: []string{"b", "a", "b"}}); err != nil {
+		t.Fatal(err)
+	}
+	var snapshot strings.Builder
+	if err := must(first.Snapshot())(&snapshot); err != nil || !strings.Contains(snapshot.String(), `"tags":["a","b"]`) {
+		t.Fatal(snapshot.String(), err)
+	}
+	for differing, logged := range [][]string{{"a", "b"}, {"a"}} {
+		second := InMemory(alarmClock{})
+		if err := second.Restore(Position{}, strings.NewReader(snapshot.String())); err != nil {
+			t.Fatal(err)
+		}
+		sent := must((&service{machine: second}).Outputs(t.Context(), &raftlogv1.StateMachineOutputsRequest{})).GetOutputs()[0]
+		must(second.Apply(Batch{Operations: []Operation{{Index: 1, Submitter: "state-machine", Data: x, Tags: logged}}}))
+		if got := second.(OutputComparer).DifferingOutput(); sent.GetHeaders()["$tags"] != "a,b" || got != uint64(differing) {
+			t.Error(logged, sent, got)
+		}
+	}
+}
+
 func TestTimerOfAScheduleThatFiresAgainAtAnotherTimeHasTheSameCause(t *testing.T) {
 	for _, micros := range []int64{1, 50} {
 		machine := InMemory(alarmClock{})
@@ -100,8 +123,11 @@ func TestEmitKeepsEachLimitToTheByte(t *testing.T) {
 		{header("a", strings.Repeat("v", 4095)), header("a", strings.Repeat("v", 4096))},
 		{header("a-1", ""), header("aAa", "")},
 		{header("a", " "), header("a", "\n")},
+		{{Tags: []string{"a"}, Data: x}, {Tags: []string{"a,b"}, Data: x}},
+		{{Tags: []string{"a", "b", "a"}, Data: large[3:]}, {Tags: []string{"a", "b"}, Data: large[2:]}},
+		{header("tags", "a"), header("$tags", "a")},
 	} {
-		emit := func(output Output) error { return new(Timers).Emit(output.Subject, output.Data, output.Headers) }
+		emit := func(output Output) error { return new(Timers).EmitOutput(output) }
 		if valid, invalid := emit(pair[0]), emit(pair[1]); valid != nil || !errors.Is(invalid, ErrInvalidOutput) {
 			t.Error(at, valid, invalid)
 		}
@@ -126,13 +152,16 @@ func TestInvalidOutputOfAnEmitterCanBeSentAndStaysInvalid(t *testing.T) {
 		{Headers: map[string]string{"\xff": "a"}, Data: x},
 		{Headers: map[string]string{"a": "\xff"}, Data: x},
 		{Data: make([]byte, 9<<20)},
+		{Tags: []string{"a,b"}, Data: x},
+		{Headers: map[string]string{"$tags": "a"}, Data: x},
 	} {
 		machine := &memory[alarmClock]{}
 		machine.timers.outputs.push(&queuedOutput{Output: *output})
 		response := must((&service{machine: machine}).Outputs(t.Context(), &raftlogv1.StateMachineOutputsRequest{}))
 		encoded, err := proto.Marshal(response)
 		sent := response.GetOutputs()[0]
-		if err != nil || len(encoded) > 1<<20 || (&Output{sent.GetSubject(), sent.GetHeaders(), sent.GetData()}).brokenRule() == "" {
+		arrived := Output{Subject: sent.GetSubject(), Headers: sent.GetHeaders(), Data: sent.GetData()}
+		if err != nil || len(encoded) > 1<<20 || arrived.brokenRule() == "" || arrived.Headers["$tags"] != "" {
 			t.Error(at, err, len(encoded))
 		}
 	}

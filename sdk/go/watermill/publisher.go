@@ -33,6 +33,8 @@ type Publisher struct {
 	Client *raftlog.Client
 	// Key, if set, selects the queue of a message within its topic. The messages of one key stay in order, and hold up no others.
 	Key func(*message.Message) string
+	// Tags, if set, returns the tags of a message. A subscriber selects by them with [raftlog.ConsumerSettings.Tags].
+	Tags func(*message.Message) []string
 
 	isClosed atomic.Bool
 }
@@ -49,6 +51,9 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		operation := operationOf(topic, m)
 		if p.Key != nil {
 			operation.Subject += "/" + p.Key(m)
+		}
+		if p.Tags != nil {
+			operation.Tags = p.Tags(m)
 		}
 		if _, err := p.Client.Append(m.Context(), operation); err != nil {
 			return err

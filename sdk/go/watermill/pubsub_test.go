@@ -81,6 +81,24 @@ func TestPubSub(t *testing.T) {
 		}
 	})
 
+	t.Run("TagsSelectMessagesAndArriveWithThem", func(t *testing.T) {
+		publisher := &Publisher{Client: client, Tags: func(m *message.Message) []string { return []string{"uuid:" + m.UUID, "all"} }}
+		if err := publisher.Publish("tagged", message.NewMessage("1", nil), message.NewMessage("2", nil)); err != nil {
+			t.Fatal(err)
+		}
+		subscriber := &Subscriber{Client: client, ConsumerGroup: "tags", Settings: raftlog.ConsumerSettings{Tags: [][]string{{"uuid:2"}}}}
+		defer subscriber.Close()
+		messages, err := subscriber.Subscribe(t.Context(), "tagged")
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := <-messages
+		m.Ack()
+		if got := strings.Join(Tags(m), " "); got != "all uuid:2" || len(m.Metadata) > 0 {
+			t.Errorf("got the tags %q and the metadata %v", got, m.Metadata)
+		}
+	})
+
 	t.Run("AKeyHoldsUpNoOther", func(t *testing.T) {
 		publisher := &Publisher{Client: client, Key: func(m *message.Message) string { return m.Metadata.Get("Key_of order") }}
 		sent := map[string]*message.Message{}

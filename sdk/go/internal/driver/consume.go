@@ -49,6 +49,7 @@ func (c call) consume(ctx context.Context) (object, error) {
 		Update:         c.Update,
 		AttemptTimeout: time.Duration(c.AttemptTimeoutMs) * time.Millisecond,
 		MaxRate:        c.MaxRate,
+		Tags:           c.Tags,
 	}
 	if c.MaxLeases != nil {
 		settings.MaxLeases = cmp.Or(*c.MaxLeases, -1)
@@ -87,7 +88,7 @@ func (c call) handle(ctx context.Context, d raftlog.Delivery) error {
 	handlers.Store(number, h)
 	deliveries <- object{
 		"handler": number, "worker": c.Worker, "key": d.ID(), "attempt": d.Attempt, "postponements": d.Postponements,
-		"index": d.Index, "subject": d.Subject, "data": string(d.Data),
+		"index": d.Index, "subject": d.Subject, "data": string(d.Data), "tags": d.Tags,
 	}
 	if string(d.Data) == "block" {
 		time.Sleep(blockTime)

@@ -19,14 +19,11 @@ import (
 )
 
 type call struct {
-	ID         uint64
-	Call       string
-	TimeoutMs  int64 `json:"timeout_ms"`
-	Operations []givenOperation
-	Conditions []struct {
-		Subject        string
-		UnchangedSince uint64 `json:"unchanged_since"`
-	}
+	ID                 uint64
+	Call               string
+	TimeoutMs          int64 `json:"timeout_ms"`
+	Operations         []givenOperation
+	Conditions         []givenCondition
 	Wait               bool
 	Subjects, Prefixes []string
 	From               uint64
@@ -36,6 +33,11 @@ type call struct {
 	ResumeToken        string `json:"resume_token"`
 	SkipExpired        bool   `json:"skip_expired"`
 	ExpiredThrough     uint64 `json:"expired_through"`
+	Tags               [][]string
+	UntilMs            *int64 `json:"until_ms"`
+	Limit              int
+	Attempts           *int
+	Refuse             bool
 
 	Name, Worker, Outcome, Address string
 	Update, Stubborn               bool
@@ -98,12 +100,17 @@ func main() {
 func (c call) run(client *raftlog.Client) (object, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(c.TimeoutMs)*time.Millisecond)
 	defer cancel()
-	selection := raftlog.Selection{Subjects: c.Subjects, Prefixes: c.Prefixes, From: c.From, ResumeToken: c.ResumeToken}
+	selection := raftlog.Selection{Subjects: c.Subjects, Prefixes: c.Prefixes, Tags: c.Tags, From: c.From, ResumeToken: c.ResumeToken}
 	selection.SkipExpired = c.SkipExpired
 	selection.ExpiredThrough = c.ExpiredThrough
+	if c.UntilMs != nil {
+		selection.Until = time.UnixMilli(*c.UntilMs)
+	}
 	switch c.Call {
 	case "append":
 		return c.append(ctx, client)
+	case "command":
+		return c.command(ctx, client, selection.Filter()), nil
 	case "read":
 		history, err := client.Read(ctx, selection)
 		return object{"operations": describe(history.Operations), "searched_through": history.SearchedThrough, "expired_through": history.ExpiredThrough}, err
@@ -161,19 +168,22 @@ func (c call) batches(ctx context.Context, client *raftlog.Client, selection raf
 	return nil, errors.New("the watch has ended")
 }
 
-func (c call) append(ctx context.Context, client *raftlog.Client) (object, error) {
-	var operations []raftlog.NewOperation
+func (c call) toAppend() (operations []raftlog.NewOperation) {
 	for _, o := range c.Operations {
 		operations = append(operations, o.toAppend())
 	}
+	return operations
+}
+
+func (c call) append(ctx context.Context, client *raftlog.Client) (object, error) {
 	var options []raftlog.AppendOption
 	for _, condition := range c.Conditions {
-		options = append(options, raftlog.IfUnchanged(condition.Subject, condition.UnchangedSince))
+		options = append(options, condition.option())
 	}
 	if c.Wait {
 		options = append(options, raftlog.WaitForResults())
 	}
-	receipt, err := client.AppendAll(ctx, operations, options...)
+	receipt, err := client.AppendAll(ctx, c.toAppend(), options...)
 	answer := object{"first_index": receipt.FirstIndex}
 	if c.Wait {
 		results := make([]any, len(receipt.Results))
@@ -207,7 +217,7 @@ func (c call) failure(err error) object {
 	case errors.Is(err, context.DeadlineExceeded):
 		answer["error"] = "TIMED_OUT"
 	}
-	if c.Call == "append" {
+	if c.Call == "append" || c.Call == "command" {
 		answer["appended"] = map[raftlog.Outcome]string{raftlog.NotAppended: "no", raftlog.Unknown: "unknown", raftlog.Appended: "yes"}[failed.Outcome]
 	}
 	return answer
@@ -216,7 +226,7 @@ func (c call) failure(err error) object {
 func describe(operations []raftlog.Operation) []object {
 	described := make([]object, len(operations))
 	for at, o := range operations {
-		described[at] = object{"index": o.Index, "subject": o.Subject, "data": string(o.Data)}
+		described[at] = object{"index": o.Index, "subject": o.Subject, "data": string(o.Data), "tags": o.Tags, "headers": o.Headers}
 	}
 	return described
 }

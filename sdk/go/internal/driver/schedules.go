@@ -10,6 +10,7 @@ import (
 type givenOperation struct {
 	Data, Subject string
 	Headers       map[string]string
+	Tags          []string
 	Schedule      *struct {
 		Name    string
 		Cancel  bool
@@ -19,7 +20,7 @@ type givenOperation struct {
 }
 
 func (o givenOperation) plain() raftlog.NewOperation {
-	return raftlog.NewOperation{Data: []byte(o.Data), Subject: o.Subject, Headers: o.Headers}
+	return raftlog.NewOperation{Data: []byte(o.Data), Subject: o.Subject, Headers: o.Headers, Tags: o.Tags}
 }
 
 func (o givenOperation) due() raftlog.ScheduleTime {
