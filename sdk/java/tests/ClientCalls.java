@@ -3,11 +3,15 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import io.raftlog.Append;
 import io.raftlog.Appended;
 import io.raftlog.Batch;
+import io.raftlog.CommandOptions;
+import io.raftlog.CommandResult;
+import io.raftlog.Decider;
 import io.raftlog.History;
 import io.raftlog.NewOperation;
 import io.raftlog.Operation;
 import io.raftlog.PendingSchedule;
 import io.raftlog.RaftlogClient;
+import io.raftlog.RaftlogException;
 import io.raftlog.SchedulePage;
 import io.raftlog.ScheduleQuery;
 import io.raftlog.Selection;
@@ -16,6 +20,7 @@ import io.raftlog.Watch;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -23,6 +28,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Stream;
 
 /** The calls of the driver that need no worker. */
 record ClientCalls(RaftlogClient client, DriverCall call) {
@@ -31,7 +37,14 @@ record ClientCalls(RaftlogClient client, DriverCall call) {
   Map<String, ?> append() {
     var append = Append.builder();
     call.operations.forEach(it -> append.add(withSchedule(it)));
-    call.conditions.forEach(it -> append.unchangedSince(it.subject(), it.unchangedSince()));
+    for (var condition : call.conditions) {
+      if (condition.subject() != null) {
+        append.unchangedSince(condition.subject(), condition.unchangedSince());
+      } else {
+        var filter = filter(condition.subjects(), condition.prefixes(), condition.tags());
+        append.unchangedSince(filter.build(), condition.unchangedSince());
+      }
+    }
     if (call.wait) {
       append.waitForExecution();
     }
@@ -44,6 +57,44 @@ record ClientCalls(RaftlogClient client, DriverCall call) {
             .map(result -> result.map(bytes -> new String(bytes, UTF_8)).orElse(null))
             .toList();
     return Map.of("first_index", appended.firstIndex(), "results", results);
+  }
+
+  private static final class Refusal extends Exception {
+    private static final long serialVersionUID = 1;
+  }
+
+  Map<String, ?> command() {
+    List<List<Long>> seen = new ArrayList<>();
+    Decider<Refusal> decider =
+        events -> {
+          seen.add(events.stream().map(Operation::index).toList());
+          if (events.size() < call.limit) {
+            return call.operations.stream().map(ClientCalls::withoutSchedule).toList();
+          }
+          if (call.refuse) {
+            throw new Refusal();
+          }
+          return List.of();
+        };
+    Map<String, Object> fields = new HashMap<>(Map.of("seen", seen));
+    try {
+      command(decider).appended().ifPresent(it -> fields.put("first_index", it.firstIndex()));
+    } catch (Refusal _) {
+      fields.put("error", "REFUSED");
+    } catch (RaftlogException error) {
+      fields.putAll(ScenarioDriver.describe(error));
+    } catch (IllegalArgumentException error) {
+      fields.putAll(ScenarioDriver.describe(error));
+    }
+    return fields;
+  }
+
+  private CommandResult command(Decider<Refusal> decider) throws Refusal {
+    Selection filter = call.subject == null ? selection() : Selection.subject(call.subject);
+    return call.attempts == null
+        ? client.command(filter, decider)
+        : client.command(
+            filter, CommandOptions.builder().maxAttempts(call.attempts).build(), decider);
   }
 
   Map<String, ?> read() {
@@ -121,10 +172,17 @@ record ClientCalls(RaftlogClient client, DriverCall call) {
     return Map.of("consumers", consumers.stream().map(ClientCalls::describe).toList());
   }
 
+  private static Selection.Builder filter(String[] subjects, String[] prefixes, String[][] tags) {
+    var filter = Selection.builder();
+    Optional.ofNullable(subjects).ifPresent(filter::subjects);
+    Optional.ofNullable(prefixes).ifPresent(filter::prefixes);
+    Stream.ofNullable(tags).flatMap(Stream::of).forEach(filter::tags);
+    return filter;
+  }
+
   private Selection selection() {
-    var selection = Selection.builder();
-    Optional.ofNullable(call.subjects).ifPresent(selection::subjects);
-    Optional.ofNullable(call.prefixes).ifPresent(selection::prefixes);
+    var selection = filter(call.subjects, call.prefixes, call.tags);
+    Optional.ofNullable(call.untilMs).map(Instant::ofEpochMilli).ifPresent(selection::until);
     Optional.ofNullable(call.expiredThrough).ifPresent(it -> selection.expiredThrough(it, 0));
     if (call.from > 0) {
       selection.from(call.from);
@@ -140,7 +198,8 @@ record ClientCalls(RaftlogClient client, DriverCall call) {
   }
 
   private static NewOperation withoutSchedule(DriverCall.GivenOperation given) {
-    return NewOperation.of(given.subject, given.data).withHeaders(given.headers);
+    var operation = NewOperation.of(given.subject, given.data).withHeaders(given.headers);
+    return given.tags == null ? operation : operation.withTags(given.tags);
   }
 
   private static NewOperation withSchedule(DriverCall.GivenOperation given) {
@@ -162,10 +221,17 @@ record ClientCalls(RaftlogClient client, DriverCall call) {
   }
 
   static Map<String, ?> describe(Operation operation) {
-    return Map.of(
-        "index", operation.index(),
-        "subject", operation.subject(),
-        "data", operation.text());
+    Map<String, Object> fields = new HashMap<>();
+    fields.put("index", operation.index());
+    fields.put("subject", operation.subject());
+    fields.put("data", operation.text());
+    if (!operation.tags().isEmpty()) {
+      fields.put("tags", operation.tags());
+    }
+    if (!operation.headers().isEmpty()) {
+      fields.put("headers", operation.headers());
+    }
+    return fields;
   }
 
   private static Map<String, ?> describe(PendingSchedule schedule) {

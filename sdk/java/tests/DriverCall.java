@@ -6,12 +6,15 @@ import java.util.Map;
 final class DriverCall {
   record GivenSchedule(String name, long afterMs, Long atMs, boolean cancel) {}
 
-  record GivenCondition(String subject, long unchangedSince) {}
+  /** One on {@code all} has neither a subject nor a filter. */
+  record GivenCondition(
+      String subject, String[] subjects, String[] prefixes, String[][] tags, long unchangedSince) {}
 
   static final class GivenOperation {
     String subject = "";
     String data = "";
     Map<String, String> headers = Map.of();
+    String[] tags;
     GivenSchedule schedule;
   }
 
@@ -27,11 +30,17 @@ final class DriverCall {
   String subject;
   String[] subjects;
   String[] prefixes;
+  String[][] tags;
   long from;
+  Long untilMs;
   int count;
   boolean skipExpired;
   Long expiredThrough;
   String resumeToken;
+
+  int limit;
+  Integer attempts;
+  boolean refuse;
 
   String name;
   String worker = "";

@@ -64,6 +64,8 @@ record ScenarioDriver(RaftlogClient client, WorkerCalls workers) {
       response.putAll(dispatch(call));
     } catch (RaftlogException error) {
       response.putAll(describe(error));
+    } catch (IllegalArgumentException error) {
+      response.putAll(describe(error));
     } catch (InterruptedException error) {
       throw new AssertionError("the SDK has interrupted its caller", error);
     }
@@ -77,6 +79,7 @@ record ScenarioDriver(RaftlogClient client, WorkerCalls workers) {
     var calls = new ClientCalls(timed, call);
     return switch (call.call) {
       case "append" -> calls.append();
+      case "command" -> calls.command();
       case "read" -> calls.read();
       case "watch" -> calls.watch();
       case "batches" -> calls.batches();
@@ -98,7 +101,11 @@ record ScenarioDriver(RaftlogClient client, WorkerCalls workers) {
     };
   }
 
-  private static Map<String, ?> describe(RaftlogException error) {
+  static Map<String, ?> describe(IllegalArgumentException error) {
+    return Map.of("error", "IllegalArgumentException", "message", error.getMessage());
+  }
+
+  static Map<String, ?> describe(RaftlogException error) {
     Map<String, Object> fields = new HashMap<>(error.details());
     fields.computeIfPresent("first_index", (name, text) -> Long.valueOf(text.toString()));
     fields.put("error", error.reason());

@@ -18,6 +18,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Stream;
 
 /** The calls of the driver about workers. Each handler waits until the test says how it ends. */
 final class WorkerCalls {
@@ -81,6 +82,7 @@ final class WorkerCalls {
   private static ConsumerSettings settings(DriverCall call) {
     var settings = ConsumerSettings.builder(ConsumerStart.first()).backoffMax(Duration.ofMillis(1));
     Optional.ofNullable(call.prefixes).ifPresent(settings::prefixes);
+    Stream.ofNullable(call.tags).flatMap(Stream::of).forEach(settings::tags);
     duration(call.leaseTimeoutMs).ifPresent(settings::leaseTimeout);
     duration(call.attemptTimeoutMs).ifPresent(settings::attemptTimeout);
     duration(call.delayMs).ifPresent(settings::delay);

@@ -36,7 +36,7 @@ export async function append(
   options: AppendOptions,
   surplus: unknown[],
 ): Promise<WireAppended> {
-  const { idempotencyKey: given, unchangedSince = {}, wait = false } = options;
+  const { idempotencyKey: given, unchangedSince = {}, conditions = [], wait = false } = options;
   const isValidKey = given === undefined || /^[ -~]{1,256}$/.test(given);
   const mistake = isValidKey ? appendMistake(operations, options, surplus) : "the idempotency key is not 1 to 256 characters of printable ASCII";
   if (mistake) throw new AppendError(new RaftlogError(`cannot append: ${mistake}`, "INVALID_REQUEST"), "no", given ?? randomKey());
@@ -46,7 +46,8 @@ export async function append(
   const ticket = key === undefined ? undefined : fromKey(key);
   // Only an earlier call whose submission may be in the log gives out its ticket.
   attempts.isUncertain = ticket !== undefined;
-  const submission = new Submission(traces.attach(operations), unchangedSince);
+  const ofSubjects = Object.entries(unchangedSince).map(([subject, index]) => ({ subjects: [subject], unchangedSince: index }));
+  const submission = new Submission(traces.attach(operations), [...ofSubjects, ...conditions]);
   const call: AppendCall = { submission, waits: wait, attempts, ticket, key: ticket ? undefined : key };
   let committed: WireAppended | undefined;
   const attempt = async (address: string, _: unknown, signal: AbortSignal): Promise<WireAppended> => {

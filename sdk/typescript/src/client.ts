@@ -2,7 +2,9 @@ import { append, type Appended, toAppended } from "./append.js";
 import type { AppendOptions } from "./append-options.js";
 import { Appends } from "./appends.js";
 import { Cluster } from "./cluster.js";
+import { command, type CommandOptions, type CommandResult, type Decider } from "./command.js";
 import { AppendError } from "./errors.js";
+import type { Filter } from "./filter.js";
 import { Loads } from "./loads.js";
 import type { NewOperation } from "./operation.js";
 import type { CallOptions, ClientOptions } from "./options.js";
@@ -37,6 +39,15 @@ export class Client {
   append(operations: NewOperation | readonly NewOperation[], options?: AppendOptions): Promise<Appended>;
   append(operations: NewOperation | readonly NewOperation[], options: AppendOptions = {}, ...surplus: unknown[]): Promise<Appended> {
     return append(this.#appends, this.#traces, [operations].flat(), options, surplus).then(toAppended);
+  }
+
+  /**
+   * Reads the operations of a subject or a filter, calls `decide` with them, and appends what it returns if none was added meanwhile.
+   * After a conflict it reads the new ones and calls `decide` again, until `maxAttempts` or the time limit; then it throws that conflict.
+   * An error of `decide` ends the command. If the filter has one subject, operations without a subject get it.
+   */
+  command(target: string | Filter, decide: Decider, options: CommandOptions = {}): Promise<CommandResult> {
+    return command(this, target, decide, options, options.timeout ?? this.#cluster.timeout);
   }
 
   /** Returns the selected operations, including all that were acknowledged before the call. The time limit counts for each page. */

@@ -61,6 +61,11 @@ export class Limit {
   };
 }
 
+/** The time that has to be left of this timeout for a further attempt. */
+export function attemptMin(timeout: number): number {
+  return Math.min(ATTEMPT_MIN, timeout / ATTEMPT_MIN_DIVISOR);
+}
+
 export function aborted(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => (signal.aborted ? resolve() : signal.addEventListener("abort", () => resolve())));
 }
@@ -179,7 +184,7 @@ export class Cluster {
     attempts = new Attempts(this),
   ): Promise<Answer> {
     const deadline = now() + timeout + (request.wait ?? 0);
-    const lastStart = deadline - Math.min(ATTEMPT_MIN, timeout / ATTEMPT_MIN_DIVISOR);
+    const lastStart = deadline - attemptMin(timeout);
     let delay = attempts.heldFor();
     let attemptLimit = FIRST_ATTEMPT_LIMIT;
     while (now() + delay < lastStart) {

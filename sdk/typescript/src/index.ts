@@ -1,11 +1,13 @@
 export type { Appended } from "./append.js";
 export type { AppendOptions } from "./append-options.js";
 export { Client } from "./client.js";
+export type { CommandOptions, CommandResult, Decider } from "./command.js";
 export { AppendError, ExpiredError, ParkError, PostponeError, RaftlogError, RetryAfterError } from "./errors.js";
+export type { Condition, Filter } from "./filter.js";
 export type { OpenTelemetry } from "./opentelemetry.js";
 export type { NewOperation, Operation } from "./operation.js";
 export type { CallOptions, ClientOptions, Logger } from "./options.js";
-export type { Batch, Filter, Followed, FollowOptions, History, Selection, SubjectPage, SubjectQuery } from "./read.js";
+export type { Batch, Followed, FollowOptions, History, Selection, SubjectPage, SubjectQuery } from "./read.js";
 export { scheduleCancellation, scheduled } from "./schedule-operations.js";
 export type { ScheduleTime } from "./schedule-operations.js";
 export type { PendingSchedule, SchedulePage, ScheduleQuery } from "./schedules.js";

@@ -1,4 +1,4 @@
-// Gets the pages of reads. A load is a read of exact subjects, whose first attempt shares `POST /v1/reads` with concurrent ones.
+// Gets the pages of reads. A load is a read of exact subjects or of tags, whose first attempt shares `POST /v1/reads` with concurrent ones.
 // Everything else uses `GET /v1/operations`, and so does a load that the shared request has not served, which then gets its own error.
 
 import { ACCEPT_ATTACHMENTS, detach, type Detached } from "./attachments.js";
@@ -32,12 +32,21 @@ function toPage(wire: Partial<Page<WireOperation>>, attachments: Detached<unknow
   return { ...(wire as Page<WireOperation>), operations: wire.operations.map((it) => fromWire(it, attachments.next().value)) };
 }
 
+/** The values of a parameter, unless it has none. */
+function toList(parameter: NonNullable<Request["query"]>[string]): string[] | undefined {
+  const values = [parameter ?? []].flat().map(String);
+  return values.length > 0 ? values : undefined;
+}
+
 /** The read in JSON, if the query is that of a load. JSON would turn a number such as NaN into null, which selects more. */
-function toLoad({ subject, prefix, since, to, from, last, expired_through, expiry_checksum, skip_expired }: Request["query"] = {}): string | undefined {
-  const hasOnlySubjects = Array.isArray(subject) && (prefix === undefined || (Array.isArray(prefix) && prefix.length === 0));
+function toLoad(query: Request["query"] = {}): string | undefined {
+  const { subject, prefix, tags, since, until, to, from, last, expired_through, expiry_checksum, skip_expired } = query;
+  const [subjects, prefixes, alternatives] = [subject, prefix, tags].map(toList);
+  const isLoad = alternatives !== undefined || (subjects !== undefined && prefixes === undefined);
   const hasIndexes = [from, last, expired_through, expiry_checksum].every((it) => it === undefined || Number.isSafeInteger(it));
-  if (!hasOnlySubjects || !hasIndexes || since !== undefined || to !== undefined) return undefined;
-  const json = JSON.stringify({ subjects: subject, from, last, expired_through, expiry_checksum, skip_expired });
+  if (!isLoad || !hasIndexes || [since, until, to].some((it) => it !== undefined)) return undefined;
+  const filter = { subjects, prefixes, tags: alternatives?.map((alternative) => alternative.split(",")) };
+  const json = JSON.stringify({ ...filter, from, last, expired_through, expiry_checksum, skip_expired });
   return json.length <= LOAD_LENGTH_MAX ? json : undefined;
 }
 

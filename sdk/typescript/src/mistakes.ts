@@ -2,6 +2,7 @@
 // objects. These checks find the keys that were meant for the client, and whose loss would do harm.
 
 import type { AppendOptions } from "./append-options.js";
+import { type Condition, filterMistake, isFiltered } from "./filter.js";
 import type { NewOperation } from "./operation.js";
 import { isScheduleOperation } from "./schedule-operations.js";
 
@@ -10,6 +11,7 @@ const LETTERS_PER_TYPO = 6;
 /** The names of a condition in the other SDKs, in HTTP and in other event stores. */
 const OTHER_CONDITIONS = /^((pre)?conditions?|if(none)?match|expected(version|revision|index)|(if)?(un|not)(changed|modified)(since|after)?)$/;
 const CONDITION_ADVICE = 'give { unchangedSince: { "orders/1": 0 } } as the second argument';
+const CONDITIONS_SHAPE = 'conditions is not a list such as [{ tags: [["course:1"]], unchangedSince: 7 }], each with either a filter or all: true';
 
 /** A number or a Map has no properties, so the conditions or headers in it would be lost silently. */
 function isRecord(value: unknown): value is Record<string, unknown> {
@@ -62,7 +64,7 @@ function strayCondition(operations: readonly NewOperation[], options: AppendOpti
   const inOperations = operations.flatMap(givenEntries).filter(([key, value]) => !/^conditions?$/.test(key) || namesSubject(value, operations));
   for (const [key, value] of [...inOperations, ...[options, ...nested, ...surplus].flatMap(givenEntries)]) {
     const isCondition = resembles(key, "unchangedSince") || (OTHER_CONDITIONS.test(letters(key)) && hasIndex(value));
-    if (!isCondition) continue;
+    if (!isCondition || value === options.conditions) continue;
     // The application may have made the real condition from this key.
     const isApplied = isRecord(value) ? Object.keys(value).every((subject) => guarded.includes(subject)) : guarded.length > 0;
     if (!isApplied) return `${key} would be ignored: ${CONDITION_ADVICE}`;
@@ -70,6 +72,11 @@ function strayCondition(operations: readonly NewOperation[], options: AppendOpti
   const isBare = ([key, value]: [string, unknown]): boolean =>
     key !== "timeout" && typeof value === "number" && operations.some(({ subject }) => subject === key);
   return givenEntries(options).some(isBare) ? `a subject is not an option: ${CONDITION_ADVICE}` : undefined;
+}
+
+function conditionMistake(condition: Condition): string | undefined {
+  const isValid = isRecord(condition) && "unchangedSince" in condition && isFiltered(condition) !== Boolean(condition.all);
+  return isValid ? filterMistake(condition) : CONDITIONS_SHAPE;
 }
 
 /** Tells the field `schedule` of the HTTP API from an application's own. Without it, the operation would be appended at once. */
@@ -80,18 +87,21 @@ function hasHttpSchedule(holder: unknown): boolean {
 
 /** Describes the first mistake in the arguments of an append. `surplus` has the arguments after the options. */
 export function appendMistake(operations: readonly NewOperation[], options: AppendOptions, surplus: readonly unknown[]): string | undefined {
-  const { unchangedSince = {}, idempotencyKey } = options;
+  const { unchangedSince = {}, conditions = [], idempotencyKey } = options;
   // `map` and `forEach` call a function with an element, its position and the list.
   if (!isRecord(options) && !Array.isArray(surplus[0])) return `the options are not an object: ${CONDITION_ADVICE}`;
   if (!isRecord(unchangedSince)) return 'unchangedSince is not an object such as { "orders/1": 0 }';
   if (!operations.every(({ headers }) => isRecord(headers ?? {}))) return 'headers is not an object such as { type: "paid" }';
+  if (!operations.every(({ tags }) => Array.isArray(tags ?? []))) return 'tags is not a list such as ["student:7", "course:1"]';
   const immediate = operations.filter((operation) => !isScheduleOperation(operation));
   if ([options, ...immediate].some(hasHttpSchedule)) return "schedule would be ignored: use scheduled() or scheduleCancellation()";
   const withoutSubject = operations.filter(({ subject }) => subject === undefined);
   // The row of an outbox may have a column such as `idempotency_key`.
   const withKey = operations.filter((operation) => Object.hasOwn(operation, "idempotencyKey"));
   return (
+    (Array.isArray(conditions) ? conditions.map(conditionMistake).find(Boolean) : CONDITIONS_SHAPE) ??
     strayCondition(operations, options, surplus) ??
+    (operations.some(({ tags }) => tags) ? undefined : strayKey("tags", "each operation", [options, ...operations])) ??
     (idempotencyKey === undefined ? strayKey("idempotencyKey", "the second argument", [options, ...withKey, ...surplus]) : undefined) ??
     (withoutSubject.length > 0 ? strayKey("subject", "each operation", [options, ...withoutSubject]) : undefined)
   );

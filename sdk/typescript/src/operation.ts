@@ -5,6 +5,8 @@ export interface NewOperation {
   /** What the operation is about, such as `orders/42`. */
   subject?: string;
   headers?: Record<string, string>;
+  /** Up to 32, such as `student:7`, by which filters and conditions find it. Each has 1 to 128 bytes, without commas and control characters. */
+  tags?: readonly string[];
 }
 
 /** A committed operation. */
@@ -14,6 +16,8 @@ export interface Operation {
   time: string | null;
   subject: string;
   headers: Record<string, string>;
+  /** In byte order; absent if it has none. A stub keeps them. */
+  tags?: string[];
   submitter: string;
   data: Uint8Array;
   /** `data` as UTF-8, with U+FFFD for other bytes. */
@@ -25,7 +29,7 @@ export interface Operation {
 }
 
 /** An operation in the HTTP API. */
-export type WireOperation = Pick<Operation, "index" | "time" | "subject" | "headers" | "submitter" | "erased"> & {
+export type WireOperation = Pick<Operation, "index" | "time" | "subject" | "headers" | "tags" | "submitter" | "erased"> & {
   data?: string;
   data_base64?: string;
   submission_continues?: boolean;
@@ -60,15 +64,22 @@ export function fromWire(wire: WireOperation, attachment?: Uint8Array): Operatio
   const { index, time, subject, headers, submitter } = wire;
   const data = attachment ?? toBytes(wire.data, wire.data_base64);
   const text = wire.data ?? decoder.decode(data);
-  const operation = { index, time, subject, headers, submitter, data, text, submissionContinues: wire.submission_continues ?? false };
-  return wire.erased ? { ...operation, erased: true } : operation;
+  const operation: Operation = { index, time, subject, headers, submitter, data, text, submissionContinues: wire.submission_continues ?? false };
+  if (wire.tags?.length) operation.tags = wire.tags;
+  if (wire.erased) operation.erased = true;
+  return operation;
 }
 
 export function viewBytes(view: ArrayBufferView): Uint8Array {
   return new Uint8Array(view.buffer, view.byteOffset, view.byteLength);
 }
 
-export function toWire({ data, subject, headers }: NewOperation): object {
-  if (!ArrayBuffer.isView(data)) return { data, subject, headers };
-  return { data_base64: toBase64(viewBytes(data)), subject, headers };
+/** A node without tags refuses the field, even if it is empty. */
+export function toWireTags(tags: NewOperation["tags"]): NewOperation["tags"] {
+  return tags?.length ? tags : undefined;
+}
+
+export function toWire({ data, subject, headers, tags }: NewOperation): object {
+  if (!ArrayBuffer.isView(data)) return { data, subject, headers, tags: toWireTags(tags) };
+  return { data_base64: toBase64(viewBytes(data)), subject, headers, tags: toWireTags(tags) };
 }

@@ -6,9 +6,9 @@ import type { Request } from "./cluster.js";
 import { type Consumer, delayDuration, duration, parseDuration, WorkerAttempts } from "./consumer.js";
 import { RaftlogError } from "./errors.js";
 import type { Failure } from "./failure.js";
+import type { Filter } from "./filter.js";
 import type { WireOperation } from "./operation.js";
 import { type Size, Transfer } from "./pace.js";
-import type { Filter } from "./read.js";
 
 /** Many gateways end a request after 15 seconds. */
 const PULL_WAIT = 10_000;

@@ -3,16 +3,11 @@
 import { now } from "./clock.js";
 import { aborted, Attempts, type Cluster, Limit, type Request, sleep } from "./cluster.js";
 import { Failure, refusal } from "./failure.js";
+import { type Filter, filterMistake } from "./filter.js";
 import type { Loads } from "./loads.js";
 import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation, type WireOperation } from "./operation.js";
 import type { CallOptions } from "./options.js";
-
-/** Operations that have one of the subjects or prefixes. Without both fields, all operations. */
-export interface Filter {
-  subjects?: readonly string[];
-  prefixes?: readonly string[];
-}
 
 export interface Selection extends Filter {
   /** The first index; by default 1. */
@@ -21,6 +16,8 @@ export interface Selection extends Filter {
   to?: number;
   /** Begin with the first operation at or after this time. */
   since?: Date | string;
+  /** End a read before the first operation at or after this time. `follow` refuses it. */
+  until?: Date | string;
   /** Begin with the last so many operations. */
   last?: number;
   /** Pass over expired operations instead of throwing an `ExpiredError`, also over those that expire meanwhile. */
@@ -91,27 +88,22 @@ export interface SubjectPage {
 /** A node sends an event at least every five seconds. */
 const SILENCE_MAX = 15_000;
 
-/** An empty list or a filter of another shape is most likely a mistake, and must not select everything. */
+/** Throws if the filter would select more than was meant. */
 export function checkFilter(filter: Filter, options: object): void {
-  const { subjects, prefixes } = filter;
-  const hasOtherShape = typeof filter !== "object" || Array.isArray(filter) || "subject" in filter || "prefix" in filter;
-  if (subjects || prefixes ? [subjects ?? [], prefixes ?? []].flat().some((it) => typeof it !== "string") : hasOtherShape) {
-    throw new TypeError('a filter is an object such as { subjects: ["orders/1"] } or { prefixes: ["orders/"] }');
-  }
-  if ((subjects || prefixes) && !subjects?.length && !prefixes?.length) {
-    throw new TypeError("the filter is empty: give a subject or a prefix, or omit both lists for all operations");
-  }
-  if (subjects || prefixes) return;
   const holders = [filter, options, (filter as { filter?: unknown }).filter];
-  const mistake = strayKey("subjects", "the selection or the settings", holders) ?? strayKey("prefixes", "the selection or the settings", holders);
+  const absent = [...(filter.subjects || filter.prefixes ? [] : ["subjects", "prefixes"]), ...(filter.tags ? [] : ["tags"])];
+  const mistake = filterMistake(filter) ?? absent.map((name) => strayKey(name, "the selection or the settings", holders)).find(Boolean);
   if (mistake) throw new TypeError(mistake);
 }
 
-function toQuery(selection: Selection): Request["query"] {
-  const { subjects, prefixes, from, to, since, last } = selection;
+function toQueryTime(time: Date | string | undefined): string | undefined {
   // `instanceof` would miss a real date while a test has replaced the class.
-  const isDate = Object.prototype.toString.call(since) === "[object Date]";
-  return { subject: subjects, prefix: prefixes, from, to, since: isDate ? (since as Date).toISOString() : since?.toString(), last };
+  return Object.prototype.toString.call(time) === "[object Date]" ? (time as Date).toISOString() : time?.toString();
+}
+
+function toQuery({ subjects, prefixes, tags, from, to, since, until, last }: Selection): Request["query"] {
+  const filter = { subject: subjects, prefix: prefixes, tags: tags?.map((alternative) => alternative.join()) };
+  return { ...filter, from, to, since: toQueryTime(since), until: toQueryTime(until), last };
 }
 
 /** The expired operations that a call passes over. */

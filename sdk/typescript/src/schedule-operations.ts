@@ -46,7 +46,7 @@ export function scheduled(operation: NewOperation, name: string, time: ScheduleT
   const line = `${JSON.stringify(toWireTime(time))}\n`;
   if (stray) throw new TypeError(`${stray} would be ignored: the time of a schedule has only after or at`);
   // With the other keys, `append` still finds a misplaced condition.
-  return { ...operation, subject, headers: operation.headers, data: prepend(line, operation.data) };
+  return { ...operation, subject, headers: operation.headers, tags: operation.tags, data: prepend(line, operation.data) };
 }
 
 /** Returns an operation for `append` that does what `cancelSchedule` does, atomically with other operations. */

@@ -1,6 +1,7 @@
 // A submission in the HTTP API, and the response to it.
 
-import { type NewOperation, toWire, viewBytes } from "./operation.js";
+import { type Condition, toWireCondition } from "./filter.js";
+import { type NewOperation, toWire, toWireTags, viewBytes } from "./operation.js";
 
 /** Shorter data gain little from an attachment. */
 const ATTACHED_BYTES_MIN = 1 << 10;
@@ -21,9 +22,9 @@ export interface WireAppended {
 type EncodedOperation = string | (NewOperation & { data: Uint8Array });
 
 function encode(operation: NewOperation): EncodedOperation {
-  const { data, subject, headers } = operation;
+  const { data, subject, headers, tags } = operation;
   if (!ArrayBuffer.isView(data) || data.byteLength < ATTACHED_BYTES_MIN) return JSON.stringify(toWire(operation));
-  return { ...(JSON.parse(JSON.stringify({ subject, headers })) as object), data: viewBytes(data).slice() };
+  return { ...(JSON.parse(JSON.stringify({ subject, headers, tags: toWireTags(tags) })) as object), data: viewBytes(data).slice() };
 }
 
 /** It copies its arguments, so the caller may change them while it waits. */
@@ -33,11 +34,10 @@ export class Submission {
   readonly #operations: EncodedOperation[];
   readonly #conditions: string;
 
-  constructor(operations: readonly NewOperation[], unchangedSince: Record<string, number>) {
+  constructor(operations: readonly NewOperation[], conditions: readonly Condition[]) {
     this.#operations = operations.map(encode);
-    // JSON would leave out an index that is undefined. The node refuses null.
-    this.#conditions = JSON.stringify(Object.entries(unchangedSince).map(([subject, index]) => ({ subject, unchanged_since: index ?? null })));
-    const size = (it: EncodedOperation): number => (typeof it === "string" ? it.length : it.data.length + JSON.stringify(it.headers ?? {}).length);
+    this.#conditions = JSON.stringify(conditions.map(toWireCondition));
+    const size = (it: EncodedOperation): number => (typeof it === "string" ? it.length : it.data.length + JSON.stringify([it.headers, it.tags]).length);
     this.bytes = this.#operations.reduce((sum, it) => sum + size(it), this.#conditions.length);
   }
 

@@ -29,8 +29,8 @@ function hasRoom(headers: Headers, size: number): boolean {
 
 /** Adds as much of the context as fits to a copy of each operation that has none of its own. */
 function withContext(operations: readonly NewOperation[], context: Headers): NewOperation[] {
-  const copies = operations.map(({ data, subject, headers }) => ({ data, subject, headers: copyOf(headers) }));
-  let total = bytes(copies.flatMap(({ data, subject, headers }) => [data, subject, ...Object.entries(headers).flat()]));
+  const copies = operations.map(({ data, subject, headers, tags }) => ({ data, subject, tags, headers: copyOf(headers) }));
+  let total = bytes(copies.flatMap(({ data, subject, headers, tags }) => [data, subject, tags?.join(), ...Object.entries(headers).flat()]));
   let targets = copies.map(({ headers }) => headers).filter((headers) => !NAMES.some((name) => name in headers));
   for (const name of NAMES) {
     const value = context[name] ?? "";

@@ -5,17 +5,18 @@ import * as clock from "./clock.js";
 import { aborted, type Cluster, Limit } from "./cluster.js";
 import { type Ack, Consumer, DAY, delayDuration, duration, durationUpTo, HOUR } from "./consumer.js";
 import { ParkError, PostponeError, RaftlogError, RetryAfterError } from "./errors.js";
+import type { Filter } from "./filter.js";
 import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation } from "./operation.js";
 import { EXTENSIONS_PER_TIMEOUT, LEASE_USE_MAX, Pace } from "./pace.js";
 import { type Leased, Pulls } from "./pulls.js";
-import { checkFilter, type Filter } from "./read.js";
+import { checkFilter } from "./read.js";
 import { describe, oneLine, trace } from "./thrown.js";
 import type { Traces } from "./traces.js";
 import { Turns } from "./turns.js";
 import { Warnings } from "./warnings.js";
 
-/** Durations are in milliseconds. If the consumer exists, `start` is ignored, and omitted settings stay. */
+/** Durations are in milliseconds. If the consumer exists, `start` is ignored, omitted settings stay, and `tags` cannot change. */
 export interface ConsumerSettings extends Filter {
   start: "first" | "new" | { index: number } | { time: Date | string };
   /** With `subject`, the default, each subject is a queue. With `log`, all operations are one. */

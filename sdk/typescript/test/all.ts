@@ -12,6 +12,7 @@ import { scenarios } from "./scenarios.js";
 import { Nodes } from "./server.js";
 import { run } from "./shop.js";
 
+await import("./command.js");
 await import("./credentials.js");
 await import("./failures.js");
 await import("./mistakes.js");
@@ -19,6 +20,7 @@ await import("./package.js");
 await import("./pulls.js");
 await import("./sessions.js");
 await import("./sharing.js");
+await import("./tags.js");
 
 for (const place of ["Node.js", "a browser"]) {
   await test(`in ${place}`, async (t) => {

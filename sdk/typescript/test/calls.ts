@@ -2,7 +2,7 @@
 
 import { AppendError, Client, ExpiredError, ParkError, PostponeError, RaftlogError, RetryAfterError } from "../src/index.js";
 import { scheduleCancellation, scheduled } from "../src/index.js";
-import type { ClientOptions, NewOperation, Operation, PendingSchedule, ScheduleQuery, ScheduleTime } from "../src/index.js";
+import type { ClientOptions, Condition, Filter, NewOperation, Operation, PendingSchedule, ScheduleQuery, ScheduleTime } from "../src/index.js";
 
 type GivenOperation = NewOperation & { schedule?: { name: string; after_ms?: number; at_ms?: number; cancel?: boolean } };
 
@@ -10,12 +10,17 @@ export interface Call {
   call: string;
   timeout_ms: number;
   operations?: GivenOperation[];
-  conditions?: { subject: string; unchanged_since: number }[];
+  conditions?: (Filter & { subject?: string; all?: boolean; unchanged_since: number })[];
   wait?: boolean;
   idempotency_key?: string;
   subjects?: string[];
   prefixes?: string[];
+  tags?: string[][];
   from?: number;
+  until_ms?: number;
+  limit?: number;
+  attempts?: number;
+  refuse?: boolean;
   count?: number;
   name?: string;
   worker?: string;
@@ -62,8 +67,8 @@ export function sharedClient(addresses: string): Client {
   return client;
 }
 
-function view({ index, subject, text }: Operation): CallResult {
-  return { index, subject, data: text };
+function view({ index, subject, text, tags, headers }: Operation): CallResult {
+  return { index, subject, data: text, ...(tags && { tags }), ...(Object.keys(headers ?? {}).length > 0 && { headers }) };
 }
 
 function viewSchedule({ dueTime, ...rest }: PendingSchedule): CallResult {
@@ -86,10 +91,11 @@ async function consume(addresses: string, call: Call): Promise<CallResult> {
   const stop = new AbortController();
   const warnings: string[] = [];
   const timeouts = { leaseTimeout: call.lease_timeout_ms, attemptTimeout: call.attempt_timeout_ms, delay: call.delay_ms };
+  const filter = { prefixes: call.prefixes, tags: call.tags ?? undefined };
   stops.set(call.worker, stop);
   await newClient(call.address ?? addresses, { timeout: 2_000, logger: { warn: (line) => warnings.push(line) } }).consume(
     call.name ?? "",
-    { start: "first", prefixes: call.prefixes, update: call.update, ...timeouts, backoffMax: 1, maxLeases: call.max_leases, maxRate: call.max_rate },
+    { start: "first", ...filter, update: call.update, ...timeouts, backoffMax: 1, maxLeases: call.max_leases, maxRate: call.max_rate },
     async ({ operation, id, attempt, postponements, signal, markDone }) => {
       if (operation.text === "marked") markDone();
       const said = await new Promise<string>((finish) => {
@@ -114,17 +120,43 @@ async function consume(addresses: string, call: Call): Promise<CallResult> {
   return { warnings };
 }
 
+async function command(client: Client, call: Call): Promise<CallResult> {
+  const { subject, subjects, prefixes, tags, operations = [], limit = 0, timeout_ms: timeout } = call;
+  const refusal = new Error("refused");
+  const seen: number[][] = [];
+  const decide = (events: Operation[]): NewOperation[] => {
+    seen.push(events.map(({ index }) => index));
+    if (events.length < limit) return operations;
+    if (call.refuse) throw refusal;
+    return [];
+  };
+  try {
+    const { appended } = await client.command(subject ?? { subjects, prefixes, tags }, decide, { timeout, maxAttempts: call.attempts ?? undefined });
+    return { seen, first_index: appended?.firstIndex };
+  } catch (error) {
+    return { seen, ...(error === refusal ? { error: "REFUSED" } : viewError(error)) };
+  }
+}
+
 async function make(addresses: string, call: Call): Promise<CallResult> {
   const client = sharedClient(addresses);
-  const { timeout_ms: timeout, subjects, prefixes, from, wait, name = "", subject = "" } = call;
-  const selection = { subjects, prefixes, from, skipExpired: call.skip_expired, expiredThrough: call.expired_through };
+  const { timeout_ms: timeout, subjects, prefixes, tags, from, wait, name = "", subject = "" } = call;
+  const until = typeof call.until_ms === "number" ? new Date(call.until_ms) : undefined;
+  const selection = { subjects, prefixes, tags, from, until, skipExpired: call.skip_expired, expiredThrough: call.expired_through };
   switch (call.call) {
     case "append": {
-      const unchangedSince = Object.fromEntries((call.conditions ?? []).map((it) => [it.subject, it.unchanged_since]));
-      const options = { unchangedSince, wait, timeout, idempotencyKey: call.idempotency_key };
+      const unchangedSince: Record<string, number> = {};
+      const conditions: Condition[] = [];
+      for (const { subject, unchanged_since: index, ...filter } of call.conditions ?? []) {
+        if (typeof subject === "string") unchangedSince[subject] = index;
+        else conditions.push({ ...filter, unchangedSince: index });
+      }
+      const options = { unchangedSince, conditions, wait, timeout, idempotencyKey: call.idempotency_key };
       const { firstIndex, results } = await client.append(call.operations?.map(toAppend) ?? [], options);
       return { first_index: firstIndex, results: results.map((it) => it && new TextDecoder().decode(it)) };
     }
+    case "command":
+      return command(client, call);
     case "read": {
       const { operations, searchedThrough, expiredThrough = 0 } = await client.read(selection, { timeout });
       return { operations: operations.map(view), searched_through: searchedThrough, expired_through: expiredThrough };
@@ -138,7 +170,7 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
     }
     case "batches": {
       const batches: CallResult[][] = [];
-      for await (const batch of client.followBatches({ subjects }, { resumeToken: call.resume_token, signal: AbortSignal.timeout(timeout) })) {
+      for await (const batch of client.followBatches({ subjects, tags }, { resumeToken: call.resume_token, signal: AbortSignal.timeout(timeout) })) {
         batches.push(batch.operations.map(view));
         if (batches.flat().length >= (call.count ?? 0)) return { batches, resume_token: batch.resumeToken, through: batch.searchedThrough };
       }
@@ -191,13 +223,14 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
   return {};
 }
 
-export async function answer(addresses: string, call: Call): Promise<CallResult> {
-  try {
-    return await make(addresses, call);
-  } catch (error) {
-    if (!(error instanceof RaftlogError)) throw error;
-    if (error instanceof ExpiredError) return { error: error.reason, message: error.message, expired: error.expiredThrough };
-    const outcome = error instanceof AppendError ? { appended: error.appended, idempotency_key: error.idempotencyKey } : { appended: null };
-    return { ...error.details, error: error.reason, message: error.message, ...outcome };
-  }
+function viewError(error: unknown): CallResult {
+  if (error instanceof TypeError) return { error: error.name, message: error.message };
+  if (!(error instanceof RaftlogError)) throw error;
+  if (error instanceof ExpiredError) return { error: error.reason, message: error.message, expired: error.expiredThrough };
+  const outcome = error instanceof AppendError ? { appended: error.appended, idempotency_key: error.idempotencyKey } : { appended: null };
+  return { ...error.details, error: error.reason, message: error.message, ...outcome };
+}
+
+export function answer(addresses: string, call: Call): Promise<CallResult> {
+  return make(addresses, call).catch(viewError);
 }

@@ -38,6 +38,13 @@ await test("an append stores what fits", api.context.bind(incoming, async () => 
   assert.deepEqual(await stored("b"), [{}]);
 }));
 
+await test("tags stay, and count towards what fits", api.context.bind(incoming, async () => {
+  const tags = ["t".repeat(100)];
+  for (const data of ["x", new Uint8Array((1 << 20) - 110)]) await client.append({ data, subject: "tagged", tags });
+  const { operations } = await client.read({ tags: [tags] });
+  assert.deepEqual(operations.map(({ headers }) => headers), [CONTEXT, {}]);
+}));
+
 await test("a key is repeated from another span", api.context.bind(incoming, async () => {
   const append = (): Promise<unknown> => client.append({ data: "x", subject: "key" }, { idempotencyKey: "key" });
   await append();

@@ -12,8 +12,10 @@ import java.util.regex.Pattern;
 
 /** Operations that are appended as a whole, with their conditions. It is immutable. */
 public final class Append {
+  private static final Pattern KEY = Pattern.compile("[ -~]{1,256}");
+
   final List<NewOperation> operations;
-  final Map<String, Long> conditions;
+  final Map<Filter, Long> conditions;
   final Optional<String> idempotencyKey;
   final boolean waitsForExecution;
 
@@ -27,6 +29,14 @@ public final class Append {
   /** Returns a builder without operations. */
   public static Builder builder() {
     return new Builder();
+  }
+
+  static String checkKey(String key) {
+    if (!KEY.matcher(key).matches()) {
+      throw new IllegalArgumentException(
+          "the idempotency key is not 1 to 256 characters of printable ASCII");
+    }
+    return key;
   }
 
   private List<Object> values() {
@@ -50,10 +60,8 @@ public final class Append {
 
   /** Builds an {@link Append}. */
   public static final class Builder {
-    private static final Pattern KEY = Pattern.compile("[ -~]{1,256}");
-
     private final List<NewOperation> operations = new ArrayList<>();
-    private final Map<String, Long> conditions = new LinkedHashMap<>();
+    private final Map<Filter, Long> conditions = new LinkedHashMap<>();
     private String idempotencyKey;
     private boolean waitsForExecution;
 
@@ -75,7 +83,16 @@ public final class Append {
      * {@link History#searchedThrough}. 0 requires a new subject.
      */
     public Builder unchangedSince(String subject, long index) {
-      conditions.merge(requireNonNull(subject, "subject"), index, Math::min);
+      conditions.merge(Filter.ofSubject(requireNonNull(subject, "subject")), index, Math::min);
+      return this;
+    }
+
+    /**
+     * Adds the condition that no operation after this index matches the subjects, prefixes and tags
+     * of a selection. Its range does not count. With {@link Selection#all}, any operation matches.
+     */
+    public Builder unchangedSince(Selection selection, long index) {
+      conditions.merge(selection.filter, index, Math::min);
       return this;
     }
 
@@ -84,11 +101,7 @@ public final class Append {
      * nothing, and gets the first result.
      */
     public Builder idempotencyKey(String key) {
-      if (!KEY.matcher(key).matches()) {
-        throw new IllegalArgumentException(
-            "the idempotency key is not 1 to 256 characters of printable ASCII");
-      }
-      idempotencyKey = key;
+      idempotencyKey = checkKey(key);
       return this;
     }
 

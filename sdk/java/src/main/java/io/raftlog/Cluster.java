@@ -122,12 +122,16 @@ final class Cluster {
         "cannot " + action + ": the thread was interrupted", "ABORTED", Map.of(), error);
   }
 
+  /** Returns the time that has to be left of this limit for a further attempt. */
+  static Duration attemptMin(Duration limit) {
+    return Deadline.min(ATTEMPT_MIN, limit.dividedBy(ATTEMPT_MIN_DIVISOR));
+  }
+
   private <T> T repeat(Request request, Duration limit, Attempt<T> attempt, Attempts attempts)
       throws InterruptedException {
     Duration total = limit.plus(request.waiting());
-    Duration reserve = Deadline.min(ATTEMPT_MIN, limit.dividedBy(ATTEMPT_MIN_DIVISOR));
     Deadline deadline = Deadline.after(total);
-    Deadline lastStart = Deadline.after(total.minus(reserve));
+    Deadline lastStart = Deadline.after(total.minus(attemptMin(limit)));
     // A burst of appends must not hold back the extension of a lease.
     Semaphore turn = request.isOfWorker() ? new Semaphore(1) : slots;
     Duration attemptLimit = FIRST_ATTEMPT_LIMIT;
@@ -195,7 +199,7 @@ final class Cluster {
     }
   }
 
-  private void sleep(String action, Duration time) throws InterruptedException {
+  void sleep(String action, Duration time) throws InterruptedException {
     transport.awaitClose(time);
     checkOpen(action);
   }

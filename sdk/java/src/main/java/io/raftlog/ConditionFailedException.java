@@ -1,6 +1,6 @@
 package io.raftlog;
 
-/** A subject has changed, so nothing was appended. Read it again, and decide again. */
+/** A condition does not hold, so nothing was appended. Read again, and decide again. */
 public final class ConditionFailedException extends AppendException {
   private static final long serialVersionUID = 1;
 
@@ -8,12 +8,12 @@ public final class ConditionFailedException extends AppendException {
     super(error, Outcome.NOT_APPENDED, idempotencyKey);
   }
 
-  /** Returns the subject that has changed. */
+  /** Returns the subject of the operation at {@link #index}, which may be empty. */
   public String subject() {
     return details().getOrDefault("subject", "");
   }
 
-  /** Returns the index of an operation that has changed it. */
+  /** Returns the index of an operation that has made the condition fail. */
   public long index() {
     return number("index");
   }

@@ -59,6 +59,7 @@ public final class ConsumerSettings {
     private final Map<String, Object> fields = new HashMap<>();
     private final List<String> subjects = new ArrayList<>();
     private final List<String> prefixes = new ArrayList<>();
+    private final List<List<String>> tags = new ArrayList<>();
 
     private Builder(ConsumerStart start) {
       set("start", start.json);
@@ -74,6 +75,14 @@ public final class ConsumerSettings {
     public Builder prefixes(String... prefixes) {
       this.prefixes.addAll(List.of(prefixes));
       return setFilter();
+    }
+
+    /**
+     * Adds an alternative, as {@link Selection.Builder#tags} does. Tags cannot be changed later.
+     */
+    public Builder tags(String... all) {
+      tags.add(Filter.alternative(all));
+      return set("tags", List.copyOf(tags));
     }
 
     /** Sets the order, which cannot be changed later. The default is {@link Order#SUBJECT}. */

@@ -31,6 +31,11 @@ public final class ConsumerStatus {
     return json.list("prefixes").stream().map(Json::asText).toList();
   }
 
+  /** Returns the alternatives of tags, or none. */
+  public List<List<String>> tags() {
+    return json.has("tags") ? json.list("tags").stream().map(Json::asTextList).toList() : List.of();
+  }
+
   /** Returns the time after which a lease expires, unless its worker extends it. */
   public Duration leaseTimeout() {
     return WireDurations.read(json, "lease_timeout").orElse(Duration.ZERO);

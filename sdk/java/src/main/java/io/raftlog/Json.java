@@ -140,6 +140,11 @@ final class Json {
     return as(String.class, "an item");
   }
 
+  List<String> asTextList() {
+    List<?> items = as(List.class, "a list");
+    return items.stream().map(item -> new Json(item).asText()).toList();
+  }
+
   /** Returns the fields of an object that are not null, each as text. */
   Map<String, String> asTexts() {
     Map<String, String> texts = new LinkedHashMap<>();

@@ -6,9 +6,9 @@ import java.util.Map;
 import java.util.Optional;
 
 /**
- * The loads of a client. A load is a read of exact subjects, whose first attempt shares {@code POST
- * /v1/reads} with concurrent ones. If that does not serve it, it makes a request of its own, and so
- * gets its own error.
+ * The loads of a client. A load is a read of exact subjects or of tags, whose first attempt shares
+ * {@code POST /v1/reads} with concurrent ones. If that does not serve it, it makes a request of its
+ * own, and so gets its own error.
  */
 final class Loads implements SharedRequest.Codec<Map<String, ?>, ReadPage> {
   /** In characters of URLs. A request stays below the node's 128 KiB despite escapes. */

@@ -8,12 +8,14 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.Arrays;
 import java.util.Base64;
+import java.util.Collection;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
+import java.util.TreeSet;
 
 /** An operation to append. It is immutable. */
 public final class NewOperation {
@@ -23,11 +25,14 @@ public final class NewOperation {
   private final String subject;
   private final byte[] data;
   private final Map<String, String> headers;
+  private final List<String> tags;
 
-  private NewOperation(String subject, byte[] data, Map<String, String> headers) {
+  private NewOperation(
+      String subject, byte[] data, Map<String, String> headers, List<String> tags) {
     this.subject = requireNonNull(subject, "subject");
     this.data = data;
     this.headers = Map.copyOf(headers);
+    this.tags = tags;
   }
 
   /**
@@ -35,12 +40,13 @@ public final class NewOperation {
    * empty.
    */
   public static NewOperation of(String subject, byte[] data) {
-    return new NewOperation(subject, data.clone(), Map.of());
+    return new NewOperation(subject, data.clone(), Map.of(), List.of());
   }
 
   /** Returns an operation with this text in UTF-8. */
   public static NewOperation of(String subject, String text) {
-    return new NewOperation(subject, Utf8.requireEncodable(text).getBytes(UTF_8), Map.of());
+    return new NewOperation(
+        subject, Utf8.requireEncodable(text).getBytes(UTF_8), Map.of(), List.of());
   }
 
   /** Returns an operation that cancels a schedule, atomically with the rest of its append. */
@@ -57,7 +63,27 @@ public final class NewOperation {
   public NewOperation withHeaders(Map<String, String> more) {
     var all = new HashMap<>(headers);
     all.putAll(more);
-    return new NewOperation(subject, data, all);
+    return new NewOperation(subject, data, all, tags);
+  }
+
+  /**
+   * Returns a copy that also has these tags, such as {@code student:7}, by which filters and
+   * conditions find it. It may have 32, each with 1 to 128 bytes, without commas and control
+   * characters.
+   */
+  public NewOperation withTags(String... more) {
+    return withTags(List.of(more));
+  }
+
+  /** Like {@link #withTags(String...)}. */
+  public NewOperation withTags(Collection<String> more) {
+    var all = new TreeSet<>(tags);
+    all.addAll(more);
+    return new NewOperation(subject, data, headers, List.copyOf(all));
+  }
+
+  NewOperation withSubject(String other) {
+    return new NewOperation(other, data, headers, tags);
   }
 
   /**
@@ -78,7 +104,8 @@ public final class NewOperation {
     wrapped.writeBytes(Json.write(Map.of(field, Schedules.toMicros(time))));
     wrapped.write('\n');
     wrapped.writeBytes(data);
-    return new NewOperation(Schedules.subjectOf(subject, name), wrapped.toByteArray(), headers);
+    return new NewOperation(
+        Schedules.subjectOf(subject, name), wrapped.toByteArray(), headers, tags);
   }
 
   /** Returns the subject. */
@@ -96,6 +123,11 @@ public final class NewOperation {
     return headers;
   }
 
+  /** Returns the tags, sorted. */
+  public List<String> tags() {
+    return tags;
+  }
+
   long headerBytes() {
     return headers.entrySet().stream()
         .mapToLong(header -> (header.getKey() + header.getValue()).getBytes(UTF_8).length)
@@ -103,7 +135,8 @@ public final class NewOperation {
   }
 
   long totalBytes() {
-    return headerBytes() + subject.getBytes(UTF_8).length + data.length;
+    int tagBytes = String.join(",", tags).getBytes(UTF_8).length;
+    return headerBytes() + tagBytes + subject.getBytes(UTF_8).length + data.length;
   }
 
   /** Long data are added to the attachments. */
@@ -127,6 +160,7 @@ public final class NewOperation {
     json.put(dataField, value);
     json.put("subject", subject.isEmpty() ? null : subject);
     json.put("headers", headers.isEmpty() ? null : new TreeMap<>(headers));
+    json.put("tags", tags.isEmpty() ? null : tags);
     return json;
   }
 
@@ -135,12 +169,13 @@ public final class NewOperation {
     return other instanceof NewOperation operation
         && subject.equals(operation.subject)
         && Arrays.equals(data, operation.data)
-        && headers.equals(operation.headers);
+        && headers.equals(operation.headers)
+        && tags.equals(operation.tags);
   }
 
   @Override
   public int hashCode() {
-    return Objects.hash(subject, Arrays.hashCode(data), headers);
+    return Objects.hash(subject, Arrays.hashCode(data), headers, tags);
   }
 
   @Override

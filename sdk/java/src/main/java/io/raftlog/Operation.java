@@ -18,6 +18,7 @@ import java.util.Map;
  * @param data its bytes, which are not copied
  * @param submissionContinues whether the next operation of the log belongs to the same append
  * @param erased whether it is a stub, whose data and headers were erased
+ * @param tags its tags in byte order, which a stub keeps
  */
 public record Operation(
     long index,
@@ -27,10 +28,25 @@ public record Operation(
     String submitter,
     byte[] data,
     boolean submissionContinues,
-    boolean erased) {
-  /** Copies the headers. */
+    boolean erased,
+    List<String> tags) {
+  /** Copies the headers and the tags. */
   public Operation {
     headers = Map.copyOf(headers);
+    tags = List.copyOf(tags);
+  }
+
+  /** Creates an operation without tags. */
+  public Operation(
+      long index,
+      Instant time,
+      String subject,
+      Map<String, String> headers,
+      String submitter,
+      byte[] data,
+      boolean submissionContinues,
+      boolean erased) {
+    this(index, time, subject, headers, submitter, data, submissionContinues, erased, List.of());
   }
 
   static Operation fromJson(Json json) {
@@ -46,7 +62,8 @@ public record Operation(
         json.text("submitter", ""),
         data,
         json.flag("submission_continues"),
-        json.flag("erased"));
+        json.flag("erased"),
+        json.has("tags") ? json.get("tags").asTextList() : List.of());
   }
 
   /** Returns the data as UTF-8, with U+FFFD for other bytes. */
@@ -63,7 +80,8 @@ public record Operation(
         submitter,
         ByteBuffer.wrap(data),
         submissionContinues,
-        erased);
+        erased,
+        tags);
   }
 
   /** Compares all components, and the data by their content. */

@@ -84,11 +84,59 @@ public final class RaftlogClient implements AutoCloseable {
   /**
    * Appends operations as a whole. Its retries append nothing twice.
    *
-   * @throws ConditionFailedException if a subject has changed
+   * @throws ConditionFailedException if a condition does not hold
    * @throws AppendException after any other failure, and says whether anything was appended
    */
   public Appended append(Append append) {
     return new AppendCall(cluster, appends, traces, append).run(Appended::fromJson);
+  }
+
+  /** Like {@link #command(Selection, CommandOptions, Decider)}, for one subject. */
+  public <E extends Exception> CommandResult command(String subject, Decider<E> decider) throws E {
+    return command(Selection.subject(subject), decider);
+  }
+
+  /** Like {@link #command(Selection, CommandOptions, Decider)}, with the default options. */
+  public <E extends Exception> CommandResult command(Selection filter, Decider<E> decider)
+      throws E {
+    return command(filter, CommandOptions.DEFAULT, decider);
+  }
+
+  /**
+   * Reads the selected operations, calls the function with them, and appends what it returns if
+   * none was added meanwhile. After a conflict it reads the new ones, and calls the function again.
+   * The time limit counts for the whole command. If the filter has one subject, operations with an
+   * empty subject get it.
+   *
+   * @param filter it has subjects, prefixes or tags, and nothing else
+   * @throws ConditionFailedException if the attempts or the time are used up by conflicts
+   * @throws AppendException if the append fails otherwise, and says whether anything was appended
+   * @throws E if the function throws it. Nothing was appended
+   */
+  public <E extends Exception> CommandResult command(
+      Selection filter, CommandOptions options, Decider<E> decider) throws E {
+    return new CommandCall(new CommandLog(), filter, options, cluster.timeout()).run(decider);
+  }
+
+  private final class CommandLog implements CommandCall.Log {
+    @Override
+    public History read(Selection selection, Deadline deadline) {
+      return ReadCall.run(() -> cluster.withTimeout(deadline.left()), loads, selection);
+    }
+
+    @Override
+    public Appended append(Append append, Deadline deadline) {
+      return new RaftlogClient(RaftlogClient.this, deadline.left()).append(append);
+    }
+
+    @Override
+    public void sleep(Duration time) {
+      try {
+        cluster.sleep("run the command", time);
+      } catch (InterruptedException error) {
+        throw Cluster.interrupted("run the command", error);
+      }
+    }
   }
 
   /**
@@ -98,7 +146,7 @@ public final class RaftlogClient implements AutoCloseable {
    * @throws ExpiredException if it needs expired operations
    */
   public History read(Selection selection) {
-    return ReadCall.run(cluster, loads, selection);
+    return ReadCall.run(() -> cluster, loads, selection);
   }
 
   /** Returns a watch of the selected operations, and then of new ones. Close it after use. */

@@ -2,18 +2,20 @@ package io.raftlog;
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.function.Supplier;
 
 /** Reads page by page, at any node, and never passes off a part of the log as all of it. */
 final class ReadCall {
   private ReadCall() {}
 
-  static History run(Cluster cluster, Loads loads, Selection selection) {
+  /** Each page asks for the cluster, whose timeout is its time limit. */
+  static History run(Supplier<Cluster> ofPage, Loads loads, Selection selection) {
     List<Operation> operations = new ArrayList<>();
     var expiry = new ExpiryTracker(selection);
     Request anyPage =
         selection.toRequest("read").query("page", true).header("accept", Attachments.ACCEPTED);
     ReadPage page =
-        loads.firstPage(cluster, selection, expiry.addTo(anyPage.query(selection.start)));
+        loads.firstPage(ofPage.get(), selection, expiry.addTo(anyPage.query(selection.start)));
     while (true) {
       History part = page.history();
       expiry.observe(part.expiredThrough(), part.expiryChecksum());
@@ -22,6 +24,7 @@ final class ReadCall {
         return new History(operations, part.searchedThrough(), expiry.through, expiry.checksum);
       }
       Request request = expiry.addTo(anyPage.query("from", page.next().getAsLong()));
+      Cluster cluster = ofPage.get();
       page =
           cluster.callRaw(
               request, cluster.timeout(), ReadPage::fromResponse, new Attempts(cluster));

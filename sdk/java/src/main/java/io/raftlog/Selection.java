@@ -4,7 +4,6 @@ import static java.util.Objects.requireNonNull;
 
 import java.time.Instant;
 import java.util.ArrayList;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -16,12 +15,12 @@ public final class Selection {
   /** The parameters that only the first page has. */
   final Map<String, Object> start;
 
+  final Filter filter;
   final OptionalLong to;
   final boolean skipsExpired;
   final long expiredThrough;
   final long expiryChecksum;
-  private final List<String> subjects;
-  private final List<String> prefixes;
+  private final Optional<Instant> until;
   private final boolean isStale;
 
   private Selection(Builder builder) {
@@ -30,8 +29,8 @@ public final class Selection {
     skipsExpired = builder.skipsExpired;
     expiredThrough = builder.expiredThrough;
     expiryChecksum = builder.expiryChecksum;
-    subjects = List.copyOf(builder.subjects);
-    prefixes = List.copyOf(builder.prefixes);
+    filter = new Filter(builder.subjects, builder.prefixes, builder.tags);
+    until = builder.until;
     isStale = builder.isStale;
   }
 
@@ -50,27 +49,40 @@ public final class Selection {
     return builder().prefixes(prefix).build();
   }
 
+  /** Selects the operations that have all these tags. */
+  public static Selection tags(String... all) {
+    return builder().tags(all).build();
+  }
+
   /** Returns a builder for the whole log. */
   public static Builder builder() {
     return new Builder();
   }
 
+  static Builder builder(Filter filter) {
+    var builder = new Builder();
+    builder.subjects.addAll(filter.subjects());
+    builder.prefixes.addAll(filter.prefixes());
+    builder.tags.addAll(filter.tags());
+    return builder;
+  }
+
   Request toRequest(String action) {
-    return Request.get(action, "/v1/operations")
-        .query("subject", subjects)
-        .query("prefix", prefixes)
+    return filter
+        .addTo(Request.get(action, "/v1/operations"))
+        .query("until", until.orElse(null))
         .query("to", to.isPresent() ? to.getAsLong() : null)
         .query("stale", isStale ? true : null);
   }
 
-  /** Returns the item for a shared request, if this is a linearizable read of exact subjects. */
+  /** Returns the item for a shared request, if this is a linearizable load. */
   Optional<Map<String, ?>> toLoad() {
-    boolean hasOnlySubjects = !subjects.isEmpty() && prefixes.isEmpty();
-    if (!hasOnlySubjects || to.isPresent() || isStale || start.containsKey("since")) {
+    boolean hasTime = start.containsKey("since") || until.isPresent();
+    if (!filter.isOfLoad() || to.isPresent() || isStale || hasTime) {
       return Optional.empty();
     }
-    Map<String, Object> load = new HashMap<>(start);
-    load.put("subjects", subjects);
+    Map<String, Object> load = filter.toJson();
+    load.putAll(start);
     load.put("skip_expired", skipsExpired ? true : null);
     load.put("expired_through", expiredThrough == 0 ? null : expiredThrough);
     load.put("expiry_checksum", expiryChecksum == 0 ? null : expiryChecksum);
@@ -78,8 +90,7 @@ public final class Selection {
   }
 
   private List<Object> values() {
-    return List.of(
-        subjects, prefixes, start, to, isStale, skipsExpired, expiredThrough, expiryChecksum);
+    return List.of(filter, start, to, until, isStale, skipsExpired, expiredThrough, expiryChecksum);
   }
 
   @Override
@@ -94,16 +105,18 @@ public final class Selection {
 
   @Override
   public String toString() {
-    return "Selection[subjects=%s, prefixes=%s, start=%s, to=%s]"
-        .formatted(subjects, prefixes, start, to);
+    return "Selection[subjects=%s, prefixes=%s, tags=%s, start=%s, to=%s, until=%s]"
+        .formatted(filter.subjects(), filter.prefixes(), filter.tags(), start, to, until);
   }
 
   /** Builds a {@link Selection}. */
   public static final class Builder {
     private final List<String> subjects = new ArrayList<>();
     private final List<String> prefixes = new ArrayList<>();
+    private final List<List<String>> tags = new ArrayList<>();
     private final Map<String, Object> start = new TreeMap<>();
     private OptionalLong to = OptionalLong.empty();
+    private Optional<Instant> until = Optional.empty();
     private boolean isFiltered;
     private boolean isStale;
     private boolean skipsExpired;
@@ -126,6 +139,16 @@ public final class Selection {
       return this;
     }
 
+    /**
+     * Adds an alternative, of which an operation needs <em>all</em> tags: {@code tags("a",
+     * "b").tags("c")} selects those with both a and b, and those with c. With subjects or prefixes,
+     * both parts have to match.
+     */
+    public Builder tags(String... all) {
+      tags.add(Filter.alternative(all));
+      return this;
+    }
+
     /** Sets the first index, which is 1 by default. */
     public Builder from(long index) {
       start.put("from", index);
@@ -141,6 +164,12 @@ public final class Selection {
     /** Begins with the first operation at or after this time. */
     public Builder since(Instant time) {
       start.put("since", requireNonNull(time, "time"));
+      return this;
+    }
+
+    /** Ends a read before the first operation at or after this time. A watch refuses it. */
+    public Builder until(Instant time) {
+      until = Optional.of(requireNonNull(time, "time"));
       return this;
     }
 

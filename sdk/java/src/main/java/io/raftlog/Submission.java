@@ -10,7 +10,7 @@ import java.util.UUID;
 import java.util.function.Function;
 
 /** An append on its way to the cluster, and the requests that carry it. */
-record Submission(List<NewOperation> operations, Map<String, Long> conditions, boolean waits) {
+record Submission(List<NewOperation> operations, Map<Filter, Long> conditions, boolean waits) {
   /** The name under which the cluster appends a submission at most once. */
   sealed interface Name permits Key, Session.Ticket {
     /** Returns the text with which a later call, also of another process, repeats it. */
@@ -35,8 +35,8 @@ record Submission(List<NewOperation> operations, Map<String, Long> conditions, b
     for (NewOperation operation : operations) {
       bytes += PART_BYTES + operation.totalBytes();
     }
-    for (String subject : conditions.keySet()) {
-      bytes += PART_BYTES + subject.length();
+    for (Filter filter : conditions.keySet()) {
+      bytes += PART_BYTES + filter.length();
     }
     return bytes;
   }
@@ -82,8 +82,7 @@ record Submission(List<NewOperation> operations, Map<String, Long> conditions, b
     List<Object> encoded = new ArrayList<>();
     operations.forEach(operation -> encoded.add(encode.apply(operation)));
     List<Object> listed = new ArrayList<>();
-    conditions.forEach(
-        (subject, index) -> listed.add(Map.of("subject", subject, "unchanged_since", index)));
+    conditions.forEach((filter, index) -> listed.add(filter.toCondition(index)));
     return new HashMap<>(Map.of("operations", encoded, "conditions", listed));
   }
 }

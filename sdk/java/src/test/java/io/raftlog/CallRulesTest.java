@@ -56,7 +56,7 @@ class CallRulesTest {
   @Test
   void theStricterOfTwoConditionsHolds() {
     assertEquals(
-        Map.of("a", 3L),
+        Map.of(Filter.ofSubject("a"), 3L),
         Append.builder().unchangedSince("a", 3).unchangedSince("a", 7).build().conditions);
   }
 

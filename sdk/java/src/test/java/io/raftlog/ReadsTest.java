@@ -89,6 +89,30 @@ class ReadsTest {
   }
 
   @Test
+  void tagsSurviveAttachmentsAndEveryKindOfRequest() {
+    List<String> tags = List.of("a +&ü", "b");
+    client.append(
+        NewOperation.of("tagged/1", new byte[2_000])
+            .withTags("b")
+            .withHeader("h", "x")
+            .withTags(tags),
+        NewOperation.of("tagged/2", "x").withTags("b"));
+    Selection selection = Selection.builder().prefixes("tagged/").tags("b", "a +&ü").build();
+    List<Operation> read = client.read(selection).operations();
+    assertEquals(List.of(tags), read.stream().map(Operation::tags).toList());
+
+    var loads = new Loads(client.cluster.transport());
+    Request shared = loads.encode(List.of(selection.toLoad().orElseThrow()));
+    var pages =
+        client.cluster.callRaw(shared, PATIENCE, loads::decode, new Attempts(client.cluster));
+    assertEquals(read, pages.getFirst().orElseThrow().history().operations());
+
+    var settings = ConsumerSettings.builder(ConsumerStart.first()).tags("b", "a +&ü").tags("c");
+    assertEquals(
+        List.of(tags, List.of("c")), client.consumers().declare("tagged", settings.build()).tags());
+  }
+
+  @Test
   void anIteratorDoesNotPromiseAnOperationThatAPollHasTaken() {
     long index = append("mixed");
     try (Watch watch = client.watch(Selection.builder().subjects("mixed").to(index).build())) {
