@@ -1,5 +1,5 @@
-//! Counts the *parts* of an encoded `AppendRequest`: its submissions, operations, conditions and headers. A decoded part takes up to 150
-//! times its encoded size, so the limits are checked before decoding.
+//! Counts the *parts* of an encoded `AppendRequest`: its submissions, operations, conditions, their texts, and headers. A decoded part
+//! takes up to 150 times its encoded size, so the limits are checked before decoding.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::{Code, Status};
@@ -11,6 +11,9 @@ use crate::{APPEND_HEADERS_MAX, SUBMISSIONS_MAX, error, reason};
 const OPERATIONS_MAX: usize = (SUBMISSIONS_MAX + 1) * 1_024;
 /// Maximum number of conditions in a request, by the same rule with 64 for each submission.
 const CONDITIONS_MAX: usize = (SUBMISSIONS_MAX + 1) * 64;
+/// Maximum number of subjects, prefixes and alternatives of tags in the lists of all conditions: 64 subjects or prefixes, and 64 alternatives,
+/// for each submission.
+const CONDITION_TEXTS_MAX: usize = 2 * CONDITIONS_MAX;
 /// An encoded part has at least a tag and a length.
 const PART_BYTES_MIN: usize = 2;
 
@@ -19,6 +22,7 @@ enum EnclosingMessage {
     Request,
     Submission,
     Operation,
+    Condition,
 }
 
 #[derive(Default)]
@@ -26,6 +30,7 @@ struct AppendPartCounts {
     submissions: usize,
     operations: usize,
     conditions: usize,
+    condition_texts: usize,
     headers: usize,
 }
 
@@ -50,7 +55,11 @@ impl AppendPartCounts {
                     self.operations += 1;
                     self.count(field, EnclosingMessage::Operation)?;
                 }
-                (EnclosingMessage::Submission, 2) => self.conditions += 1,
+                (EnclosingMessage::Submission, 2) => {
+                    self.conditions += 1;
+                    self.count(field, EnclosingMessage::Condition)?;
+                }
+                (EnclosingMessage::Condition, 3..=5) => self.condition_texts += 1,
                 (EnclosingMessage::Operation, 3) => self.headers += 1,
                 _ => {}
             }
@@ -75,6 +84,7 @@ pub(crate) fn check(request: &[u8]) -> Result<(), Status> {
         (parts.submissions, "submissions", SUBMISSIONS_MAX),
         (parts.operations, "operations", OPERATIONS_MAX),
         (parts.conditions, "conditions", CONDITIONS_MAX),
+        (parts.condition_texts, "texts in conditions", CONDITION_TEXTS_MAX),
         (parts.headers, "headers", APPEND_HEADERS_MAX),
     ] {
         if count > max {

@@ -53,6 +53,8 @@ pub const SUBJECTS_PAGE_BYTES_MAX: usize = 4 << 20;
 pub const SHORT_SUBJECTS_PAGE_BYTES_MAX: usize = 320 << 10;
 /// Maximum number of headers in an `AppendRequest`, over all its operations.
 pub const APPEND_HEADERS_MAX: usize = 128 << 10;
+/// The pair in the headers of a `NewOperation` or `StateMachineOutput` that has its tags, joined by commas.
+pub const TAGS_HEADER: &str = "$tags";
 /// Maximum number of subjects and prefixes in a read or watch, together.
 pub const FILTERS_MAX: usize = 64;
 /// Maximum size of a `ReadManyRequest`, in bytes. The most reads fit into it if each has one subject.

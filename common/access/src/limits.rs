@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use raftlog_expiry::EXPIRE_SUBJECT;
+use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_proto::v1;
 use tonic::Status;
 
@@ -62,9 +63,30 @@ impl PrefixAccessLimits {
             self.check(Permission::Submit, "an operation", subject)?;
         }
         // The outcome of a condition tells whether its subject was used, and when.
-        for v1::Condition { subject, .. } in &submission.conditions {
-            if !self.granted.covers(Permission::Submit, subject) {
-                self.check(Permission::Read, "a condition", subject)?;
+        submission
+            .conditions
+            .iter()
+            .try_for_each(|it| self.check_condition(it))
+    }
+
+    /// A condition with tags or prefixes is a search, so the client has to be allowed to read what it selects.
+    fn check_condition(&self, condition: &v1::Condition) -> Result<(), Status> {
+        let v1::Condition {
+            subjects, prefixes, ..
+        } = condition;
+        let is_search = !(prefixes.is_empty() && condition.tags.is_empty());
+        let names_nothing = subjects.is_empty() && prefixes.is_empty();
+        if condition.all || (is_search && names_nothing) {
+            return Err(self.needs_all(Permission::Read, "a condition without a subject or prefix"));
+        }
+        // Such a prefix would select the schedules of all clients.
+        if prefixes.iter().any(|prefix| SCHEDULE_PREFIX.starts_with(prefix)) {
+            return Err(self.needs_all(Permission::Read, "a condition on all schedules"));
+        }
+        let single = Some(&condition.subject).filter(|subject| names_nothing || !subject.is_empty());
+        for text in single.into_iter().chain(subjects).chain(prefixes) {
+            if is_search || !self.granted.covers(Permission::Submit, text) {
+                self.check(Permission::Read, "a condition", text)?;
             }
         }
         Ok(())

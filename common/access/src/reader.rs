@@ -113,7 +113,8 @@ impl ReadAuthorizer {
     /// Like [`Self::check`]. Only the replicator knows the subject of an index, so a limited client's request for one gets its prefixes.
     pub fn check_read(&self, request: &mut ReadRequest) -> Result<AuthorizedReadScope, Status> {
         self.narrow_reserved(&request.subjects, &mut request.subject_prefixes);
-        let has_filter = !(request.subjects.is_empty() && request.subject_prefixes.is_empty());
+        let has_filter =
+            !(request.subjects.is_empty() && request.subject_prefixes.is_empty() && request.tags.is_empty());
         let is_for_one = !has_filter && request.to_index == request.from_index.max(1);
         let Some(limits) = self.limits().filter(|_| is_for_one) else {
             return self.check(&request.subjects, &request.subject_prefixes);
@@ -135,7 +136,8 @@ impl ReadAuthorizer {
             let Some(limits) = self.limits() else {
                 return Ok(());
             };
-            limits.check_filter(&load.subjects).map_err(|rejection| {
+            let texts = [&load.subjects[..], &load.subject_prefixes].concat();
+            limits.check_filter(&texts).map_err(|rejection| {
                 if is_audited {
                     return rejection;
                 }

@@ -4,11 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders};
-use crate::submission::OPERATION_BYTES_MAX;
+use crate::feature::FeatureLevel;
+use crate::submission::{OPERATION_BYTES_MAX, SubmissionOperations};
 
 /// The subject of the operation that stands for an invalid output, so that later outputs keep their numbers.
 pub const INVALID_SUBJECT: &str = "$invalid-output";
@@ -29,18 +31,45 @@ pub enum InvalidStateMachineOutput {
     /// It has no data, or too many.
     #[error("an operation has at least 1 byte of data, and at most 1 MiB with its subject and headers")]
     Size,
+    /// The log cannot store its tags yet.
+    #[error(
+        "it has tags, which need feature level {}: finalize the upgrade before a state machine emits tags",
+        FeatureLevel::TAGS
+    )]
+    TagsUnavailable,
 }
 
-/// Checks an output, and encodes its subject and headers.
+impl InvalidStateMachineOutput {
+    /// The operation that stands for the output with this number.
+    pub fn replacement(self, number: u64) -> (EncodedSubjectAndHeaders, Bytes) {
+        (
+            EncodedSubjectAndHeaders::new(INVALID_SUBJECT, []).expect("the subject is valid"),
+            format!("output {number} is invalid: {self}").into(),
+        )
+    }
+}
+
+/// The outputs after the number `after` that a log of this level can store: all, or those before the first with tags. If that is the first
+/// output, it is replaced.
+pub fn storable_at(outputs: &SubmissionOperations, after: u64, level: FeatureLevel) -> SubmissionOperations {
+    if level >= FeatureLevel::TAGS || !outputs.has_tags() {
+        return outputs.clone();
+    }
+    let has_no_tags = |(envelope, _): &(EncodedSubjectAndHeaders, Bytes)| envelope.tags().is_empty();
+    let mut storable: Vec<_> = outputs.iter().take_while(has_no_tags).collect();
+    if storable.is_empty() {
+        storable.push(InvalidStateMachineOutput::TagsUnavailable.replacement(after + 1));
+    }
+    SubmissionOperations::new(&storable).expect("fewer operations exceed no limit")
+}
+
+/// Checks an output, and encodes its subject, tags and headers.
 pub fn check(
     subject: &str,
     headers: &BTreeMap<String, String>,
     data: &[u8],
 ) -> Result<EncodedSubjectAndHeaders, InvalidStateMachineOutput> {
-    let headers = headers
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()));
-    let envelope = match EncodedSubjectAndHeaders::new(subject, headers) {
+    let envelope = match EncodedSubjectAndHeaders::of_request(subject, headers) {
         Ok(envelope) if !envelope.has_many_headers() => envelope,
         Ok(_) | Err(InvalidSubjectOrHeaders::HeadersSize) => {
             return Err(InvalidStateMachineOutput::HeadersSize);

@@ -6,6 +6,9 @@ use raftlog_time::UnixMicros;
 use crate::attributes::SubmitterIdentity;
 use crate::submission::SubmissionOperations;
 
+/// The subject of an operation that only stores a [`ScheduleCursor`].
+pub const CURSOR_SUBJECT: &str = "$schedule-cursor";
+
 /// The use that a proposal makes of schedules. A later variant needs all that an earlier variant needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum ScheduleUse {

@@ -91,6 +91,22 @@ bugs! {
         "a feature level stays in force when its entry is truncated",
     ConditionOnCommitted "condition-on-committed" "a leader checks conditions against committed operations only",
     StaleLookup "stale-lookup" "a lookup of subjects counts although the table has evicted later operations meanwhile",
+    ForgottenTagIsUnused "forgotten-tag-is-unused"
+        "a tag that the leader's table lacks counts as never used",
+    OnlyFirstAlternative "only-first-alternative"
+        "the leader's table is asked only about the first alternative of a condition's tags",
+    TableLacksTagsWithoutSubject "table-lacks-tags-without-subject"
+        "the leader's table lacks the tags of operations without a subject",
+    FilterSkipsForgotten "filter-skips-forgotten"
+        "after one lookup, a condition passes over the operations that the leader has forgotten",
+    FilterEndsWithTurn "filter-ends-with-turn"
+        "a condition holds if the comparisons of a turn are used up",
+    FilterGuessesDropped "filter-guesses-dropped"
+        "a condition with tags or prefixes holds although operations after its index were dropped",
+    FilterMatchesExpired "filter-matches-expired"
+        "a condition fails for a match that has expired since the replicator's cutoffs",
+    FilterPassesExpired "filter-passes-expired"
+        "a condition with tags or prefixes holds although it reaches back before a cutoff",
     ConditionGuessed "condition-guessed" "a condition holds if the history does not reach back far enough",
     RefusalUnconfirmed "refusal-unconfirmed" "a leader refuses a submission for good without a commit and without confirming that it leads",
     ConditionBeforeDuplicate "condition-before-duplicate" "a leader checks the conditions of a submission that it has already appended",

@@ -1,7 +1,7 @@
 //! Operations, and positions in the log.
 
 use bytes::{Buf, BufMut as _, Bytes, TryGetError};
-use raftlog_model::attributes::OperationAttributes;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, OperationFilter, Tags};
 use raftlog_model::entry_operations::{EntryContent, EntryOperations};
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_model::submission::{ChainedHashes, running_hash};
@@ -125,6 +125,22 @@ impl LogOperation {
         self.attributes
             .as_ref()
             .map_or("", |attributes| attributes.envelope.subject())
+    }
+
+    /// Its tags.
+    pub fn tags(&self) -> Tags<'_> {
+        self.attributes
+            .as_ref()
+            .map_or_default(|attributes| attributes.envelope.tags())
+    }
+
+    /// Whether the filter selects it. A hole matches none.
+    pub fn matches(&self, filter: &OperationFilter) -> bool {
+        let envelope = self
+            .attributes
+            .as_ref()
+            .map_or(&[][..], |it| it.envelope.as_bytes());
+        !self.is_hole() && filter.matches(EncodedSubjectAndHeaders::subject_of(envelope), self.tags())
     }
 
     /// Whether it is the last operation of its submission.

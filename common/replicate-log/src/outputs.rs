@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_model::attributes::EncodedSubjectAndHeaders;
-use raftlog_model::outputs::{self, INVALID_SUBJECT};
+use raftlog_model::outputs;
 use raftlog_model::submission::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionOperations};
 use raftlog_proto::v1::{self, StateMachineOutput};
 
@@ -69,15 +69,14 @@ fn operation(number: u64, output: StateMachineOutput) -> (EncodedSubjectAndHeade
             outputs::identify(envelope, &output.data, &output.cause),
             output.data,
         ),
-        Err(why) => (
-            EncodedSubjectAndHeaders::new(INVALID_SUBJECT, []).expect("the subject is valid"),
-            format!("output {number} is invalid: {why}").into(),
-        ),
+        Err(why) => why.replacement(number),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use raftlog_model::outputs::INVALID_SUBJECT;
+
     use super::*;
 
     fn output(subject: &str, bytes: usize) -> StateMachineOutput {

@@ -14,7 +14,7 @@ pub enum ErrorReason {
     Backpressure = 3,
     /// The leader's disk is full. Nothing was appended.
     DiskFull = 4,
-    /// The operation is empty or too long, or its client_id, subject, headers or conditions are invalid. Nothing was appended.
+    /// The operation is empty or too long, or its client_id, subject, tags, headers or conditions are invalid. Nothing was appended.
     InvalidOperation = 5,
     /// The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been.
     SessionExpired = 6,
@@ -78,8 +78,8 @@ pub enum ErrorReason {
     /// The cluster's feature level is too low for the call. The message names the member that holds the level back, if there is one.
     /// Nothing was appended.
     FeatureUnavailable = 34,
-    /// An operation with the subject of a condition has an index above unchanged_since. The metadata have the subject and its last index.
-    /// Nothing was appended.
+    /// An operation that a condition selects has an index above unchanged_since. The metadata have its subject and its index. For a condition
+    /// on one subject, it is the last such operation. Nothing was appended.
     ConditionFailed = 35,
     /// The history does not reach back to unchanged_since, and first_index in the metadata is where it begins. Nothing was appended.
     ConditionTooOld = 36,
@@ -90,7 +90,7 @@ pub enum ErrorReason {
     NotApplicable = 38,
     /// No consumer has this name. Nothing was changed.
     NoSuchConsumer = 39,
-    /// The consumer exists with another order or filter, or with a longer delay. Nothing was changed.
+    /// The consumer exists with another order, filter or tags, or with a longer delay. Nothing was changed.
     ConsumerDiffers = 40,
     /// The cluster or the owner has the maximum number of consumers. Nothing was changed.
     TooManyConsumers = 41,
@@ -1726,7 +1726,7 @@ pub struct RefusedOperation {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendRequest {
-    /// 1 to 1,024, independent of each other; at most 4 MiB of data, subjects and headers in all.
+    /// 1 to 1,024, independent of each other; at most 4 MiB of data, subjects, tags and headers in all.
     #[prost(message, repeated, tag = "1")]
     pub submissions: ::prost::alloc::vec::Vec<AppendSubmission>,
     /// Optional, as in SubmitClientRequestRequest.
@@ -1740,7 +1740,7 @@ pub struct AppendRequest {
 /// Operations that are appended as a whole, with consecutive indexes, or not at all.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendSubmission {
-    /// 1 to 1,024; at most 1 MiB with subjects and headers.
+    /// 1 to 1,024; at most 1 MiB with subjects, tags and headers.
     #[prost(message, repeated, tag = "1")]
     pub operations: ::prost::alloc::vec::Vec<NewOperation>,
     /// Up to 64. All have to hold. Earlier submissions of the same request count as appended.
@@ -1756,8 +1756,8 @@ pub struct AppendSubmission {
 }
 /// An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "\_" and "-".
 ///
-/// To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
-/// headers. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
+/// To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers and tags are the
+/// future ones. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
 /// "schedules" in error_metadata.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NewOperation {
@@ -1769,20 +1769,34 @@ pub struct NewOperation {
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
     /// Up to 32 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
+    ///
+    /// The further pair "$tags" is no header, but has the operation's tags, joined by commas: "student:7,course:1". There are 1 to 32, each
+    /// with 1 to 128 bytes and without control characters. A server without tags refuses this pair, whereas it would drop an unknown field.
     #[prost(btree_map = "string, string", tag = "3")]
     pub headers: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
 }
-/// Holds if no operation with the subject has an index above unchanged_since.
+/// Holds if no operation that it selects has an index above unchanged_since. It has one of three: subject; or any of subjects, prefixes
+/// and tags, which select as the filter of a read does; or all. A server that lacks the last two refuses them, because subject is empty.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Condition {
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
-    /// The index through which the client has read the subject. 0: the subject was never used.
+    /// The index through which the client has read these operations: searched_through. 0: there is no such operation.
     #[prost(uint64, tag = "2")]
     pub unchanged_since: u64,
+    /// The conditions of a submission have up to 64 subjects and prefixes in these fields, and up to 64 alternatives of tags.
+    #[prost(string, repeated, tag = "3")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Selects whatever a read without a filter returns.
+    #[prost(bool, tag = "6")]
+    pub all: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendResponse {
@@ -2707,6 +2721,9 @@ pub struct LoggedOperation {
     /// so stays the same if a restored cluster appends the operation again. Opaque; at most 64 bytes. If it is empty, the ID is INDEX-TIME.
     #[prost(string, tag = "14")]
     pub derived_id: ::prost::alloc::string::String,
+    /// In byte order. A stub keeps them. The setting of a schedule has those of its future operation, but matches no filter by them.
+    #[prost(string, repeated, tag = "15")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -2757,6 +2774,12 @@ pub struct WatchRequest {
     /// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
     #[prost(bool, tag = "13")]
     pub with_holes: bool,
+    /// As in ReadRequest.
+    #[prost(string, repeated, tag = "15")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in ReadRequest. Only with until_current.
+    #[prost(uint64, optional, tag = "16")]
+    pub until_micros: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchResponse {
@@ -2831,6 +2854,16 @@ pub struct ReadRequest {
     /// another rule has expired since.
     #[prost(uint64, tag = "11")]
     pub expiry_checksum: u64,
+    /// Only operations that have all tags of any of these alternatives, each of which has its tags joined by commas: \["a,b", "c"\] selects the
+    /// operations with both a and b, and those with c. Up to 64, none empty. With subjects or prefixes, both parts have to match.
+    ///
+    /// A server without tags ignores this field. A client can tell, because it gets an operation without tags.
+    #[prost(string, repeated, tag = "12")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// End before the first operation at or after this Unix time in microseconds, unless the range ends earlier. A server that ignores this
+    /// field can be told by the time of an operation.
+    #[prost(uint64, optional, tag = "13")]
+    pub until_micros: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -2872,8 +2905,8 @@ pub struct ReadOutcome {
     /// Everything that Read would have sent, as one message.
     #[prost(message, optional, tag = "1")]
     pub response: ::core::option::Option<ReadResponse>,
-    /// Repeat this read with Read. Its result is long or did not fit beside the others, or it has no subjects, or it has subject_prefixes or
-    /// since_micros.
+    /// Repeat this read with Read. Its result is long or did not fit beside the others, or it has a time, or it has neither tags nor only
+    /// exact subjects.
     #[prost(bool, tag = "2")]
     pub needs_stream: bool,
     /// The gRPC code, the message and the details of the error that Read would have returned.
@@ -3251,7 +3284,7 @@ pub mod operation_log_client {
                 .insert(GrpcMethod::new("raftlog.v1.OperationLog", "Read"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+        /// Serves several short reads of subjects or tags in one call, which costs much less than a Read for each. The reads are independent of each other,
         /// and linearizable. If a proxy does not pass the call, use Read.
         pub async fn read_many(
             &mut self,
@@ -3366,7 +3399,7 @@ pub mod operation_log_server {
             &self,
             request: tonic::Request<super::ReadRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadStream>, tonic::Status>;
-        /// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+        /// Serves several short reads of subjects or tags in one call, which costs much less than a Read for each. The reads are independent of each other,
         /// and linearizable. If a proxy does not pass the call, use Read.
         async fn read_many(
             &self,
@@ -4063,7 +4096,7 @@ pub mod result_log_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// In a declaration, a field that is absent keeps its value, or gets its default. In an answer, all fields are present.
+/// In a declaration, a field that is absent keeps its value, or gets its default. In an answer, all fields but tags are present.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumerSettings {
     #[prost(message, optional, tag = "1")]
@@ -4105,6 +4138,15 @@ pub struct ConsumerSettings {
     /// then has one operation. "0/s", the default: no limit. A response has the text that was declared, except that no limit is always "0/s".
     #[prost(string, optional, tag = "12")]
     pub max_rate: ::core::option::Option<::prost::alloc::string::String>,
+    /// Of the operations in the filter, only those that match these tags. Cannot be changed. Absent in an answer if the consumer has none.
+    #[prost(message, optional, tag = "13")]
+    pub tags: ::core::option::Option<ConsumerTags>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsumerTags {
+    /// As the field tags of ReadRequest.
+    #[prost(string, repeated, tag = "1")]
+    pub alternatives: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty. Without
 /// any: all operations whose subject does not begin with $.
@@ -4316,6 +4358,9 @@ pub struct DeclareConsumerRequest {
     /// The name of the worker that declares, as in its pulls.
     #[prost(string, tag = "4")]
     pub worker: ::prost::alloc::string::String,
+    /// In place of name, and required if the settings have tags. A server that would drop them then finds no name, and refuses the call.
+    #[prost(string, tag = "5")]
+    pub guarded_name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeclareConsumerResponse {
@@ -6085,6 +6130,20 @@ pub struct EraseRequest {
     /// Do not search the operations after before_micros for an earlier original-time.
     #[prost(bool, tag = "8")]
     pub ignore_original_time: bool,
+    /// In place of subjects, prefixes and indexes. A server without tags then finds an empty selection, and so does not erase too much.
+    #[prost(message, optional, tag = "9")]
+    pub tagged: ::core::option::Option<TaggedErasureSelection>,
+}
+/// Selects the operations that match the tags. If there are subjects or prefixes, an operation also has to match one of them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaggedErasureSelection {
+    /// At least one alternative, as in ReadRequest.
+    #[prost(string, repeated, tag = "1")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseResponse {
@@ -6621,6 +6680,9 @@ pub struct HistoryQuestion {
     pub from_index: u64,
     #[prost(uint64, tag = "2")]
     pub to_index: u64,
+    /// Of that selection, only the operations that match these tags, as in ReadRequest.
+    #[prost(string, repeated, tag = "23")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(oneof = "history_question::Selection", tags = "3, 4")]
     pub selection: ::core::option::Option<history_question::Selection>,
     #[prost(
@@ -6927,11 +6989,14 @@ pub struct LookUpSubjectsRequest {
     /// The search has to reach at least this operation.
     #[prost(uint64, tag = "2")]
     pub through: u64,
-    /// At most 4,096.
+    /// Each has a subject. At most 4,096, together with the filters.
     #[prost(message, repeated, tag = "3")]
     pub conditions: ::prost::alloc::vec::Vec<Condition>,
+    /// Each has tags or prefixes.
+    #[prost(message, repeated, tag = "4")]
+    pub filters: ::prost::alloc::vec::Vec<Condition>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LookUpSubjectsResponse {
     /// For each condition, the last operation with its subject, if that is above unchanged_since; otherwise 0.
     #[prost(uint64, repeated, tag = "1")]
@@ -6944,6 +7009,25 @@ pub struct LookUpSubjectsResponse {
     /// For each condition, the cutoff of its subject, or 0. Empty if nothing has expired.
     #[prost(uint64, repeated, tag = "4")]
     pub expired_through: ::prost::alloc::vec::Vec<u64>,
+    /// One for each filter.
+    #[prost(message, repeated, tag = "5")]
+    pub filters: ::prost::alloc::vec::Vec<SearchedFilter>,
+}
+/// The search for a filter goes forward from unchanged_since, and ends at the first match, or when its time is up.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SearchedFilter {
+    /// No operation from first_index up to here matches.
+    #[prost(uint64, tag = "1")]
+    pub searched_through: u64,
+    /// Present if the next operation matches: its subject.
+    #[prost(string, optional, tag = "2")]
+    pub match_subject: ::core::option::Option<::prost::alloc::string::String>,
+    /// The first operation that was searched. Earlier operations were dropped.
+    #[prost(uint64, tag = "3")]
+    pub first_index: u64,
+    /// The highest cutoff that the filter overlaps, or 0.
+    #[prost(uint64, tag = "4")]
+    pub expired_through: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicateLogRequest {
@@ -11460,6 +11544,9 @@ pub struct AppliedOperation {
     /// As in LoggedOperation. If it is not empty, it takes the place of index and time in the cause of an output.
     #[prost(string, tag = "9")]
     pub derived_id: ::prost::alloc::string::String,
+    /// In byte order.
+    #[prost(string, repeated, tag = "10")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApplyResponse {
@@ -11616,7 +11703,8 @@ pub struct StateMachineOutput {
     /// At most 256 bytes without control characters, not beginning with "$"; may be empty.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
-    /// At most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters.
+    /// At most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters. The further
+    /// pair "$tags" has the tags, as in NewOperation.
     #[prost(btree_map = "string, string", tag = "3")]
     pub headers: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,

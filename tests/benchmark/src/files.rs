@@ -84,9 +84,18 @@ pub(crate) struct ChunkFileListing(BTreeMap<(u64, u64), Metadata>);
 
 impl ChunkFileListing {
     pub(crate) fn below(directory: &Path) -> Self {
+        Self::named(directory, "chunk-")
+    }
+
+    /// Lists the files of the index instead, whose names have the same form.
+    pub(crate) fn of_index(directory: &Path) -> Self {
+        Self::named(directory, "subjects-")
+    }
+
+    fn named(directory: &Path, prefix: &str) -> Self {
         let chunks = files_below(directory).filter_map(|file| {
             let name = file.file_name().to_str()?;
-            let (first, last) = name.strip_prefix("chunk-")?.split_once('-')?;
+            let (first, last) = name.strip_prefix(prefix)?.split_once('-')?;
             let [first, last] = [first, last].map(|digits| u64::from_str_radix(digits, 16).ok());
             Some(((first?, last?), file.path().metadata().ok()?))
         });

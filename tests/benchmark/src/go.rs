@@ -52,6 +52,7 @@ pub(crate) struct LoadGeneratorReport {
     operations_per_second_after_first: Option<f64>,
     delay_milliseconds: Option<f64>,
     downloaded_per_handled: Option<f64>,
+    pub(crate) attempts_per_command: Option<f64>,
 }
 
 impl GoLoadGenerator {
@@ -116,7 +117,7 @@ impl LoadGeneratorReport {
 }
 
 /// Builds the load generator at its first use, next to this binary.
-async fn binary() -> Result<&'static PathBuf> {
+pub(crate) async fn binary() -> Result<&'static PathBuf> {
     static BUILT: OnceCell<PathBuf> = OnceCell::const_new();
     let build = async || {
         find_on_path("go").context("go is not on PATH: install Go, or choose other --cases")?;
@@ -143,7 +144,7 @@ pub(crate) async fn build_with_sdk(sdk: &Path, binary: &Path) -> Result<()> {
     ));
     tool::run(edit).await?;
     let mut build = processes::go::command(MODULE);
-    build.args(["build", "-mod=mod"]).arg(&modfile);
+    build.args(["build", "-mod=mod", "-tags=any_sdk"]).arg(&modfile);
     build.arg("-o").arg(binary).arg("./load");
     tool::run(build).await.map(drop)
 }

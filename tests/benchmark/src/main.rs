@@ -30,7 +30,7 @@ use state_machine::InMemory;
 
 use crate::cases::{
     commands, consumers, delivery, events, expiry, failover, history, import, outputs, schedules, speed,
-    storage, stuck, subjects, timeouts,
+    storage, stuck, subjects, tags, timeouts,
 };
 
 /// Measure this build next to another build, etcd, NATS and PostgreSQL.
@@ -39,6 +39,8 @@ use crate::cases::{
 enum BenchCommand {
     /// Loads of subjects and conditional appends, next to PostgreSQL and JetStream
     Commands(commands::EventSourcingBenchArgs),
+    /// Commands, reads and appends with tags, next to those without, PostgreSQL and umadb
+    Tags(tags::TagBenchArgs),
     /// Commits per second, their latency, their disk space, and the CPU time of each role
     Speed(speed::ThroughputBenchArgs),
     /// How reads by subject, memory and restarts depend on the length of a log
@@ -83,6 +85,7 @@ enum BenchCommand {
 fn main() -> ExitCode {
     let result = match BenchCommand::parse() {
         BenchCommand::Commands(flags) => until_interrupted(commands::run(&flags)),
+        BenchCommand::Tags(flags) => until_interrupted(tags::run(&flags)),
         BenchCommand::Speed(flags) => until_interrupted(speed::run(&flags)),
         BenchCommand::History(flags) => until_interrupted(history::run(&flags)),
         BenchCommand::Storage(flags) => until_interrupted(storage::run(&flags)),
@@ -155,6 +158,7 @@ mod tests {
             "commands --rows none",
             "commands --subjects 0",
             "commands --event-bytes 299",
+            "tags --events 19",
             "failover --members 2",
             "consumers --operations 999",
             "history --operations 999",

@@ -1,6 +1,7 @@
-//! Starts the members of etcd and NATS, whose binaries are on PATH. The Go load generator waits until they have a leader.
+//! Starts the members of etcd, NATS and `umadb`, whose binaries are on PATH. The Go load generator waits until they have a leader.
 
 use std::{
+    ffi::OsString,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -85,6 +86,17 @@ pub(crate) fn start_nats(servers: &mut BenchServers, fsync: JetStreamFsyncPolicy
         servers.start(name, &binary, [flag("config", path.display())])?;
     }
     Ok(())
+}
+
+/// Starts the one server, which fsyncs before each acknowledgement.
+pub(crate) fn start_umadb(servers: &mut BenchServers, flags: &[String]) -> Result<()> {
+    let binary = find("umadb")?;
+    let arguments = [
+        flag("listen", servers.address(PortPurpose::Clients, 1)),
+        flag("db-path", servers.directory().join("uma.db").display()),
+    ];
+    let further = flags.iter().filter(|flag| !flag.is_empty()).map(OsString::from);
+    servers.start("umadb".to_owned(), &binary, arguments.into_iter().chain(further))
 }
 
 /// Finds a binary, and prints its version.

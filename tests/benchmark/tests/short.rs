@@ -153,6 +153,26 @@ async fn commands_are_compared_with_postgresql_and_jetstream() {
 }
 
 #[test_support::test]
+async fn tags_are_compared_with_subjects_postgresql_and_umadb() {
+    for binary in ["go", "umadb"] {
+        requirements::binary(binary);
+    }
+    if requirements::find_postgres().is_none() {
+        requirements::skip("PostgreSQL is not installed");
+    }
+    let rows = [
+        "raftlog, tag-commands / postgres, tag-commands | commands/s",
+        "raftlog-single, tag-commands / umadb, tag-commands | commands/s",
+        "raftlog, tag-commands / raftlog, subject-commands | commands/s",
+        "raftlog, one-tag-read / raftlog, one-subject-load | µs for one read",
+        "raftlog, tag-reads / raftlog, subject-loads | reads/s",
+        "raftlog, tagged-appends / raftlog, untagged-appends | appends/s",
+        "one member | peak MiB with tags",
+    ];
+    expect_rows(&format!("tags --events 2000 {SHORT}"), &rows).await;
+}
+
+#[test_support::test]
 async fn commands_with_tls_and_tokens_are_compared_with_plaintext() {
     requirements::binary("go");
     expect_rows(

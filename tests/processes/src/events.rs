@@ -19,6 +19,7 @@ pub fn submission(operations: &[(&str, &str)], conditions: &[(&str, u64)]) -> Ap
     let conditions = conditions.iter().map(|&(subject, unchanged_since)| Condition {
         subject: subject.to_owned(),
         unchanged_since,
+        ..Default::default()
     });
     AppendSubmission {
         operations: operations.collect(),

@@ -278,6 +278,7 @@ impl From<ArchivedOperation> for LoggedOperation {
             resume_token: String::new(),
             erased: operation.is_erased,
             expired_operations: operation.expired_operations,
+            tags: Default::default(),
         }
     }
 }

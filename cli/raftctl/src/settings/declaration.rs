@@ -96,6 +96,7 @@ impl ConsumerDeclarationFlags {
             update: self.update,
             // Without a name, an update replaces the filter at once.
             worker: String::new(),
+            guarded_name: Default::default(),
         }
     }
 

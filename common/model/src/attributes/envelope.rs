@@ -1,8 +1,11 @@
-//! The subject and the headers of an operation.
+//! The subject, the tags and the headers of an operation.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use thiserror::Error;
 
+use super::tags::{InvalidTags, TAGS_BYTES_MAX, TAGS_HEADER, TagSet, Tags};
 use crate::codec::{LogDecodeError, put_bytes};
 
 /// The subjects of all schedules begin with this.
@@ -27,10 +30,13 @@ const HEADER_LENGTHS_BYTES: usize = TEXTS_PER_HEADER * LENGTH_BYTES;
 /// The encoded name `$id`, under which a [derived ID](EncodedSubjectAndHeaders::derived_id) is stored. No header can have that name.
 const DERIVED_ID_NAME: &[u8] = b"\x03\0$id";
 const DERIVED_ID_BYTES_MAX: usize = 64;
+/// The encoded [`TAGS_HEADER`].
+const TAGS_NAME: &[u8] = b"\x05\0$tags";
 /// The longest encoding of an [`EncodedSubjectAndHeaders`].
 pub const ENVELOPE_BYTES_MAX: usize = LENGTH_BYTES
     + SUBJECT_BYTES_MAX
     + (DERIVED_ID_NAME.len() + LENGTH_BYTES + DERIVED_ID_BYTES_MAX)
+    + (TAGS_NAME.len() + LENGTH_BYTES + TAGS_BYTES_MAX)
     + HEADER_LENGTHS_BYTES * HEADERS_MAX
     + HEADERS_BYTES_MAX;
 
@@ -55,6 +61,9 @@ pub enum InvalidSubjectOrHeaders {
     /// A derived ID is too long, or has another character.
     #[error("a derived ID has at most 64 of a-z, 0-9 and '-'")]
     DerivedId,
+    /// The tags are invalid.
+    #[error(transparent)]
+    Tags(#[from] InvalidTags),
 }
 
 /// Checks the length and the characters of a subject, or of a prefix of subjects.
@@ -66,7 +75,7 @@ pub fn check_subject(subject: &str) -> Result<(), InvalidSubjectOrHeaders> {
 }
 
 /// Whether a text has a control character. Every read checks that, and most texts are printable ASCII, which needs no decoding.
-fn has_control(text: &str) -> bool {
+pub(super) fn has_control(text: &str) -> bool {
     let is_printable = text
         .bytes()
         .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
@@ -75,7 +84,8 @@ fn has_control(text: &str) -> bool {
 
 /// A valid subject and valid headers in their canonical encoding, so that equal envelopes have equal bytes and hashes. Without either, it
 /// is empty. Otherwise it has the subject, and then name and value of each header in ascending order of the names. Each text follows its
-/// length (u16, little-endian). A derived ID is stored like a first header, but is none, and counts towards no limit.
+/// length (u16, little-endian). A derived ID and the tags are stored like the first headers, but are none, and count towards no limit of
+/// headers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EncodedSubjectAndHeaders(Option<Bytes>);
 
@@ -85,14 +95,47 @@ impl EncodedSubjectAndHeaders {
         subject: &str,
         headers: impl IntoIterator<Item = (&'a str, &'a str), IntoIter: Clone>,
     ) -> Result<Self, InvalidSubjectOrHeaders> {
+        Self::tagged(subject, Tags::default(), headers)
+    }
+
+    /// Like [`EncodedSubjectAndHeaders::new`], for the fields of a message in which [`TAGS_HEADER`] has the tags.
+    pub fn of_request(
+        subject: &str,
+        headers: &BTreeMap<String, String>,
+    ) -> Result<Self, InvalidSubjectOrHeaders> {
+        let tags = headers.get(TAGS_HEADER).map(|text| TagSet::parse(text));
+        let tags = tags.transpose()?.unwrap_or_default();
+        let headers = headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        Self::tagged(
+            subject,
+            tags.tags(),
+            headers.filter(|(name, _)| *name != TAGS_HEADER),
+        )
+    }
+
+    /// Like [`EncodedSubjectAndHeaders::new`], with tags.
+    pub fn tagged<'a>(
+        subject: &str,
+        tags: Tags<'_>,
+        headers: impl IntoIterator<Item = (&'a str, &'a str), IntoIter: Clone>,
+    ) -> Result<Self, InvalidSubjectOrHeaders> {
         let headers = headers.into_iter();
         check_subject(subject)?;
         let (count, bytes) = check_headers(headers.clone())?;
-        if subject.is_empty() && count == 0 {
+        if subject.is_empty() && tags.is_empty() && count == 0 {
             return Ok(Self(None));
         }
-        let mut out = Vec::with_capacity(LENGTH_BYTES + subject.len() + HEADER_LENGTHS_BYTES * count + bytes);
+        let tags = Some(tags.as_bytes()).filter(|text| !text.is_empty());
+        let tags_bytes = tags.map_or(0, |text| TAGS_NAME.len() + LENGTH_BYTES + text.len());
+        let headers_bytes = HEADER_LENGTHS_BYTES * count + bytes;
+        let mut out = Vec::with_capacity(LENGTH_BYTES + subject.len() + tags_bytes + headers_bytes);
         put_bytes(subject.as_bytes(), &mut out);
+        if let Some(text) = tags {
+            out.extend_from_slice(TAGS_NAME);
+            put_bytes(text, &mut out);
+        }
         for (name, value) in headers {
             put_bytes(name.as_bytes(), &mut out);
             put_bytes(value.as_bytes(), &mut out);
@@ -116,7 +159,9 @@ impl EncodedSubjectAndHeaders {
             return Err(INVALID);
         }
         check_subject(subject).map_err(|_| INVALID)?;
-        if next_derived_id(&mut from).is_some_and(|id| !is_derived_id(id)) {
+        if next_named(DERIVED_ID_NAME, &mut from).is_some_and(|id| !is_derived_id(id))
+            || next_named(TAGS_NAME, &mut from).is_some_and(|tags| !Tags::is_valid(tags))
+        {
             return Err(INVALID);
         }
         check_headers(std::iter::from_fn(|| next_header(&mut from))).map_err(|_| INVALID)?;
@@ -150,6 +195,17 @@ impl EncodedSubjectAndHeaders {
         next_bytes(&mut encoded).unwrap_or_default()
     }
 
+    /// The tags. The setting of a schedule has those of its future operation.
+    pub fn tags(&self) -> Tags<'_> {
+        Self::tags_of(self.as_bytes())
+    }
+
+    /// The tags in an encoding.
+    pub fn tags_of(encoded: &[u8]) -> Tags<'_> {
+        let text = next_named(TAGS_NAME, &mut encoded_tags_and_headers(encoded));
+        Tags::from_stored(text.unwrap_or_default())
+    }
+
     /// Names and values of the headers, in ascending order of the names.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
         let mut from = encoded_headers(self.as_bytes());
@@ -161,16 +217,16 @@ impl EncodedSubjectAndHeaders {
     pub fn derived_id(&self) -> Option<&str> {
         let mut from = self.as_bytes();
         next_bytes(&mut from);
-        str::from_utf8(next_derived_id(&mut from)?).ok()
+        str::from_utf8(next_named(DERIVED_ID_NAME, &mut from)?).ok()
     }
 
-    /// The same subject and headers with this derived ID, or without any if it is empty.
+    /// The same subject, tags and headers with this derived ID, or without any if it is empty.
     pub fn with_derived_id(self, id: &str) -> Result<Self, InvalidSubjectOrHeaders> {
         if id.is_empty() && self.derived_id().is_none() {
             return Ok(self);
         }
         if id.is_empty() {
-            return Self::new(self.subject(), self.headers());
+            return Self::tagged(self.subject(), self.tags(), self.headers());
         }
         if !is_derived_id(id.as_bytes()) {
             return Err(InvalidSubjectOrHeaders::DerivedId);
@@ -180,7 +236,7 @@ impl EncodedSubjectAndHeaders {
         put_bytes(Self::subject_of(self.as_bytes()), &mut out);
         out.extend_from_slice(DERIVED_ID_NAME);
         put_bytes(id.as_bytes(), &mut out);
-        out.extend_from_slice(encoded_headers(self.as_bytes()));
+        out.extend_from_slice(encoded_tags_and_headers(self.as_bytes()));
         Ok(Self(Some(out.into())))
     }
 
@@ -195,7 +251,7 @@ impl EncodedSubjectAndHeaders {
     #[must_use]
     pub fn untraced(&self) -> Self {
         let others = self.headers().filter(|(name, _)| !TRACE_HEADERS.contains(name));
-        Self::new(self.subject(), others).expect("a part of a valid envelope is valid")
+        Self::tagged(self.subject(), self.tags(), others).expect("a part of a valid envelope is valid")
     }
 
     /// Whether an encoding has a header that [`EncodedSubjectAndHeaders::untraced`] removes.
@@ -205,18 +261,19 @@ impl EncodedSubjectAndHeaders {
         names.any(|name| TRACE_HEADERS.iter().any(|header| header.as_bytes() == name))
     }
 
-    /// Bytes of the subject and of the names and values, which count towards the limits of submissions and requests.
+    /// Bytes of the subject, of the tags, and of the names and values, which count towards the limits of submissions and requests.
     pub fn text_bytes(&self) -> usize {
         Self::text_bytes_of(self.as_bytes())
     }
 
     pub(crate) fn text_bytes_of(encoded: &[u8]) -> usize {
-        let mut headers = encoded_headers(encoded);
+        let mut headers = encoded_tags_and_headers(encoded);
+        let tags = next_named(TAGS_NAME, &mut headers).unwrap_or_default();
         let texts = std::iter::from_fn(|| next_bytes(&mut headers));
-        Self::subject_of(encoded).len() + texts.map(<[u8]>::len).sum::<usize>()
+        Self::subject_of(encoded).len() + tags.len() + texts.map(<[u8]>::len).sum::<usize>()
     }
 
-    /// Whether there is neither a subject nor a header.
+    /// Whether there is no subject, tag or header.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
@@ -269,18 +326,24 @@ fn is_derived_id(text: &[u8]) -> bool {
 }
 
 /// The part of an encoding that follows the subject and the derived ID.
-fn encoded_headers(mut encoded: &[u8]) -> &[u8] {
+fn encoded_tags_and_headers(mut encoded: &[u8]) -> &[u8] {
     next_bytes(&mut encoded);
-    next_derived_id(&mut encoded);
+    next_named(DERIVED_ID_NAME, &mut encoded);
     encoded
 }
 
-/// Leaves `from` as it is unless it begins with a whole derived ID.
-fn next_derived_id<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let mut rest = from.strip_prefix(DERIVED_ID_NAME)?;
-    let id = next_bytes(&mut rest)?;
+fn encoded_headers(encoded: &[u8]) -> &[u8] {
+    let mut rest = encoded_tags_and_headers(encoded);
+    next_named(TAGS_NAME, &mut rest);
+    rest
+}
+
+/// Leaves `from` as it is unless it begins with this encoded name and a whole value.
+fn next_named<'a>(name: &[u8], from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let mut rest = from.strip_prefix(name)?;
+    let value = next_bytes(&mut rest)?;
     *from = rest;
-    Some(id)
+    Some(value)
 }
 
 fn next_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -382,9 +445,33 @@ mod tests {
     }
 
     #[test]
+    fn tags_are_no_header_and_outlast_every_change() {
+        let of_request = |headers: &[(&str, &str)]| {
+            let headers = headers.iter().map(|&(name, value)| (name.into(), value.into()));
+            EncodedSubjectAndHeaders::of_request("", &headers.collect())
+        };
+        let state = "v".repeat(4086);
+        let tagged = of_request(&[("$tags", "b,a"), ("tracestate", &state)]).unwrap();
+        assert_eq!(tagged.headers().count(), 1);
+        assert_eq!(tagged.text_bytes(), 4096 + "a,b".len());
+        let derived = tagged.clone().with_derived_id("7").unwrap();
+        assert_eq!(derived.clone().with_derived_id("").as_ref(), Ok(&tagged));
+        for changed in [tagged.untraced(), derived] {
+            let decoded = EncodedSubjectAndHeaders::decode(changed.into_bytes()).unwrap();
+            assert_eq!(decoded.tags().to_vec(), ["a", "b"]);
+        }
+        assert_eq!(of_request(&[("$tags", "")]), Err(InvalidTags::Tag.into()));
+        let forged = EncodedSubjectAndHeaders::new("a", [("$tags", "a")]);
+        assert_eq!(forged, Err(InvalidSubjectOrHeaders::HeaderName));
+    }
+
+    #[test]
     fn other_encodings_are_refused() {
         for bytes in [
-            &b"\x01\0a\x03\0$id\0\0"[..],
+            &b"\0\0\x05\0$tags\0\0"[..],
+            b"\0\0\x05\0$tags\x03\0b,a",
+            b"\0\0\x05\0$tags\x02\0a,",
+            b"\x01\0a\x03\0$id\0\0",
             b"\0\0",
             b"\x02\0a",
             b"\x01\0\xff",

@@ -1,7 +1,9 @@
-//! The attributes that every operation has from feature level 3 on: subject and headers from the client, time and submitter from the
+//! The attributes that every operation has from feature level 3 on: subject, tags and headers from the client, time and submitter from the
 //! leader, and whether it ends its submission. The running hash does not cover them, so they have a chained hash of their own.
 
 mod envelope;
+mod filter;
+mod tags;
 
 use bytes::{BufMut, Bytes};
 use raftlog_time::UnixMicros;
@@ -12,6 +14,10 @@ use crate::codec::{LogDecodeError, get_bytes, get_flag, get_u64, put_bytes};
 pub use envelope::{
     ENVELOPE_BYTES_MAX, EncodedSubjectAndHeaders, HEADERS_BYTES_MAX, HEADERS_MAX, InvalidSubjectOrHeaders,
     LEGACY_HEADERS_MAX, SCHEDULE_PREFIX, SUBJECT_BYTES_MAX, TRACE_HEADERS, check_subject,
+};
+pub use filter::{FILTERS_MAX, InvalidOperationFilter, OperationFilter, SubjectPattern};
+pub use tags::{
+    InvalidTags, TAG_ALTERNATIVES_MAX, TAG_BYTES_MAX, TAGS_HEADER, TAGS_MAX, TagFilter, TagSet, Tags,
 };
 
 /// The subject of an erasure.
@@ -80,7 +86,7 @@ impl SubmitterIdentity {
 /// The attributes of one operation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OperationAttributes {
-    /// Subject and headers.
+    /// Subject, tags and headers.
     pub envelope: EncodedSubjectAndHeaders,
     /// Never below the time of the previous operation.
     pub time: UnixMicros,

@@ -26,7 +26,7 @@ pub enum InvalidSubmissionOperations {
     #[error("an operation has 1 byte to 1 MiB")]
     Empty,
     /// They are too long together.
-    #[error("a submission has at most 1 MiB of data, subjects and headers")]
+    #[error("a submission has at most 1 MiB of data, subjects, tags and headers")]
     Size,
 }
 
@@ -140,6 +140,12 @@ impl SubmissionOperations {
     /// Whether this is a single operation without subject and headers.
     pub fn is_plain(&self) -> bool {
         self.packed == 0
+    }
+
+    /// Whether any of them has a tag.
+    pub fn has_tags(&self) -> bool {
+        self.parts()
+            .any(|(envelope, _)| !EncodedSubjectAndHeaders::tags_of(envelope).is_empty())
     }
 
     /// The same operations [without their trace contexts](EncodedSubjectAndHeaders::untraced); `None` if they have none.

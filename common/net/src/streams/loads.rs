@@ -25,7 +25,8 @@ const OUTCOME_BYTES_MIN: usize = 4;
 
 /// Whether `ReadMany` serves this read, provided that its result is short.
 pub fn is_load(read: &ReadRequest) -> bool {
-    !read.subjects.is_empty() && read.subject_prefixes.is_empty() && read.since_micros == 0
+    let has_only_subjects = !read.subjects.is_empty() && read.subject_prefixes.is_empty();
+    (has_only_subjects || !read.tags.is_empty()) && read.since_micros == 0 && read.until_micros.is_none()
 }
 
 /// A `ReadOutcome` whose response stays encoded.

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_model::attributes::{
-    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes, before_wildcard, check_subject,
-    meant_prefix,
+    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes, OperationFilter, before_wildcard,
+    check_subject, meant_prefix,
 };
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::{ERASURE_ENTRIES_MAX, v1};
@@ -163,6 +163,19 @@ impl ErasureSelection {
     /// Whether it has subjects or prefixes.
     pub fn has_subjects_or_prefixes(&self) -> bool {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
+    }
+
+    /// The filter for its subjects and prefixes, if it has any.
+    pub fn filter(&self) -> Option<OperationFilter> {
+        self.has_subjects_or_prefixes()
+            .then(|| OperationFilter::of(self.subjects.iter(), self.prefixes.iter()))
+    }
+
+    /// Like [`ErasureSelection::filter`], and also for at least the schedules of those subjects.
+    pub fn filter_with_schedules(&self) -> Option<OperationFilter> {
+        let of_schedules: Vec<_> = self.schedule_prefixes().collect();
+        self.has_subjects_or_prefixes()
+            .then(|| OperationFilter::of(self.subjects.iter(), self.prefixes.iter().chain(&of_schedules)))
     }
 
     /// Whether it selects the operations of this subject, as far as they are in its range. A schedule counts as its owning subject.

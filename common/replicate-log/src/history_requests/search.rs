@@ -49,6 +49,7 @@ impl SubjectFilteredLogRange {
             to_index: self.to.0,
             selection: Some(selection),
             wanted: Some(wanted),
+            tags: Default::default(),
         }
     }
 

@@ -10,10 +10,10 @@ mod request;
 mod tests;
 
 pub use firing::firing_of;
-pub use raftlog_model::schedule::{ScheduleFiring, ScheduleUse};
+pub use raftlog_model::schedule::{CURSOR_SUBJECT, ScheduleFiring, ScheduleUse};
 pub use raftlog_proto::schedule::{
     InvalidScheduleSubject, SCHEDULE_AHEAD_MAX, SCHEDULE_PREFIX, SCHEDULED_BY_HEADER, SCHEDULES_SUPPORTED,
     ScheduleSubject, ScheduleTime, owning_subject,
 };
-pub use record::{CURSOR_SUBJECT, ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSetting, due_time_of};
+pub use record::{ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSetting, due_time_of};
 pub use request::{CheckedScheduleOperation, InvalidSchedule, stored_operation};

@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, HEADERS_BYTES_MAX};
 use raftlog_model::ids::OperationIndex;
+use raftlog_model::schedule::CURSOR_SUBJECT;
 use raftlog_model::submission::SubmissionOperations;
 use raftlog_time::UnixMicros;
 use serde::{Deserialize, Serialize};
 
 use super::{InvalidSchedule, SCHEDULE_PREFIX, ScheduleTime};
 use crate::LogOperation;
-
-/// The subject of an operation that only stores a [`ScheduleCursor`].
-pub const CURSOR_SUBJECT: &str = "$schedule-cursor";
 
 /// Escapes at most double the size of headers, and the rest of a line is short.
 const LINE_BYTES_MAX: usize = 3 * HEADERS_BYTES_MAX;

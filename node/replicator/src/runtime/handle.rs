@@ -234,12 +234,11 @@ pub(super) fn channels(
 }
 
 impl ReplicatorInbox {
-    /// Notes the first of these operations that has or had a subject, before the core gets them.
+    /// Notes the first of these operations that has or had a subject or a tag, before the core gets them.
     pub(super) fn look_for_subjects(&self, operations: &[LogOperation]) {
-        if let Some(found) = operations
-            .iter()
-            .find(|operation| !operation.subject().is_empty() || operation.is_hole())
-        {
+        if let Some(found) = operations.iter().find(|operation| {
+            !operation.subject().is_empty() || !operation.tags().is_empty() || operation.is_hole()
+        }) {
             self.first_subject.send_if_modified(|first| {
                 let is_lower = first.is_none_or(|first| found.index < first);
                 if is_lower {

@@ -359,6 +359,7 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
             submitter: "cn:billing".to_owned(),
             submission_continues: ![1_025, 2_049].contains(&applied.index),
             derived_id: String::new(),
+            ..Default::default()
         };
         assert_eq!(*applied, expected);
     }

@@ -86,11 +86,13 @@ async fn look_up(
     let condition = |&(subject, unchanged_since): &(&str, u64)| Condition {
         subject: subject.to_owned(),
         unchanged_since,
+        ..Default::default()
     };
     let request = LookUpSubjectsRequest {
         cluster_id: NODE_1.cluster_id,
         through,
         conditions: asked.iter().map(condition).collect(),
+        ..Default::default()
     };
     let client = ReplicatorClient::connect(format!("http://{}", program.clients)).await;
     let response = client.unwrap().look_up_subjects(request).await?.into_inner();

@@ -47,6 +47,7 @@ pub mod keys;
 pub mod log_state;
 pub mod proposal;
 pub mod recent_expiry;
+mod recent_operations;
 mod replica;
 pub mod replicated_state;
 pub mod restored;
@@ -56,4 +57,4 @@ mod subjects;
 #[cfg(test)]
 mod tests;
 
-pub use replica::{ConsensusCallbacks, OwnEntry, RaftReplica, SUBJECTS_MAX};
+pub use replica::{COMPARISONS_MAX, ConsensusCallbacks, OwnEntry, RaftReplica, SUBJECTS_MAX};

@@ -1,6 +1,6 @@
 //! The requests by which clients ask for entries in the log, and the responses to them. Every call of the API that appends is a [`ProposalBatch`].
 
-use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::attributes::{OperationFilter, SubmitterIdentity};
 use raftlog_model::ids::{LogIndex, OperationIndex, RequestId, Term};
 use raftlog_model::schedule::ScheduleUse;
 use raftlog_model::submission::{
@@ -12,6 +12,7 @@ use raftlog_time::UnixMicros;
 use smallvec::SmallVec;
 
 use crate::entry::PlainOperation;
+use crate::replica::FilterSearchProgress;
 use crate::session::opened_id;
 
 /// Maximum number of conditions of a submission.
@@ -48,8 +49,10 @@ pub struct Proposal {
     pub id: RequestId,
     /// A proposal without operations opens a session.
     pub operations: Option<SubmissionOperations>,
-    /// At most [`CONDITIONS_MAX`]. All have to hold.
+    /// The conditions on single subjects. All have to hold.
     pub conditions: Vec<AppendCondition>,
+    /// The other conditions: at most [`CONDITIONS_MAX`], with as many alternatives of tags in all. All have to hold.
+    pub filter_conditions: Vec<FilterCondition>,
     /// Its position in a session, if any.
     pub session: Option<ClientSessionSequence>,
     /// Its idempotency key, if any.
@@ -86,7 +89,11 @@ impl Proposal {
         self.operations
             .as_ref()
             .is_none_or(SubmissionOperations::is_plain)
-            && self.conditions.is_empty()
+            && !self.has_conditions()
+    }
+
+    pub(crate) fn has_conditions(&self) -> bool {
+        !self.conditions.is_empty() || !self.filter_conditions.is_empty()
     }
 }
 
@@ -99,8 +106,51 @@ pub struct AppendCondition {
     pub unchanged_since: OperationIndex,
 }
 
-/// A replicator's response to [`ProposalEffect::LookUpSubjects`].
+/// Holds if no operation that matches the filter has an index above `unchanged_since`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FilterCondition {
+    /// Without a filter, every operation matches.
+    pub filter: Option<OperationFilter>,
+    /// With 0, the condition holds only if nothing has matched, or all matches have expired.
+    pub unchanged_since: OperationIndex,
+    pub(crate) progress: FilterSearchProgress,
+}
+
+impl FilterCondition {
+    /// A condition for which nothing was searched yet.
+    pub fn new(filter: Option<OperationFilter>, unchanged_since: OperationIndex) -> Self {
+        Self {
+            filter,
+            unchanged_since,
+            progress: FilterSearchProgress::default(),
+        }
+    }
+}
+
+/// Asks a replicator for the first match of a filter that has not expired.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FilterLookup {
+    /// It has tags or prefixes.
+    pub filter: OperationFilter,
+    /// The search begins after this operation.
+    pub after: OperationIndex,
+}
+
+/// The result of a [`FilterLookup`]. The search may have ended early.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FilterLookupResult {
+    /// The first operation that was searched. Earlier operations were dropped.
+    pub first_index: OperationIndex,
+    /// No operation from `first_index` up to here matches.
+    pub searched_through: OperationIndex,
+    /// Present if the next operation matches: its subject.
+    pub match_subject: Option<String>,
+    /// The highest cutoff that the filter overlaps.
+    pub expired_through: OperationIndex,
+}
+
+/// A replicator's response to [`ProposalEffect::LookUpSubjects`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SubjectLookupResponse {
     /// For each condition, the last operation with its subject if that is above `unchanged_since`; otherwise 0.
     pub last_indexes: Vec<OperationIndex>,
@@ -110,6 +160,8 @@ pub struct SubjectLookupResponse {
     pub searched_through: OperationIndex,
     /// For each condition, the cutoff of its subject. It may be empty if nothing has expired.
     pub expired_through: Vec<OperationIndex>,
+    /// One for each filter.
+    pub filters: Vec<FilterLookupResult>,
 }
 
 /// A proposal was committed.
@@ -162,11 +214,13 @@ pub enum ProposalRejection {
     SequenceReused(OperationIndex),
     /// The session belongs to another client.
     ForeignSession,
-    /// An operation with the subject of a condition has a higher index than the condition allows.
+    /// The cluster's feature level is too low for tags, or for a [`FilterCondition`].
+    TagsUnavailable,
+    /// An operation that a condition selects has a higher index than the condition allows.
     ConditionFailed {
-        /// The subject.
+        /// Its subject, which may be empty.
         subject: String,
-        /// Its last operation.
+        /// The operation. For a condition on a single subject, it is the last of that subject.
         index: OperationIndex,
     },
     /// The history does not reach back as far as a condition needs.
@@ -223,5 +277,7 @@ pub enum ProposalEffect {
         through: OperationIndex,
         /// One for each subject. Operations that are not above `unchanged_since` do not matter.
         conditions: Vec<AppendCondition>,
+        /// The filters to search for.
+        filters: Vec<FilterLookup>,
     },
 }

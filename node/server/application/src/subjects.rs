@@ -1,5 +1,5 @@
-//! The leader's table of subjects: the last operation of each subject among the operations above a floor. It decides conditions without
-//! a read from disk.
+//! The leader's table of subjects: the last operation of each subject and each tag among the operations above a floor. It decides
+//! conditions without a read from disk.
 //!
 //! A table belongs to one term of one leader. A leader never truncates its log, so the table cannot refer to a truncated operation.
 //!
@@ -8,10 +8,11 @@
 
 use std::collections::HashMap;
 
-use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationFilter, Tags};
 use raftlog_model::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
 use raftlog_model::ids::OperationIndex;
-use xxhash_rust::xxh3::xxh3_128;
+use raftlog_planted::plant;
+use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
 use crate::consensus::ReplicaLog;
 use crate::entry::LogEntry;
@@ -40,11 +41,7 @@ pub(crate) struct SubjectLastIndexCache {
 impl SubjectLastIndexCache {
     /// The table of the entries in memory, which include all uncommitted entries.
     pub(crate) fn of(log: &ReplicaLog) -> Self {
-        let mut entries = log.recent().peekable();
-        let first = entries.peek();
-        let floor = first.map_or(log.replicated_state().operation_index, |first| {
-            first.operation_index - first.operation_count()
-        });
+        let floor = before_recent_entries(log);
         let mut table = Self {
             floor,
             older: SubjectTableGeneration::new(),
@@ -53,7 +50,7 @@ impl SubjectLastIndexCache {
             cutoffs: ExpiryCutoffs::new(),
             last_expiry: OperationIndex(0),
         };
-        entries.for_each(|entry| table.record(entry));
+        log.recent().for_each(|entry| table.record(entry));
         table
     }
 
@@ -69,7 +66,7 @@ impl SubjectLastIndexCache {
         self.last_expiry
     }
 
-    /// Number of subjects. A subject that is in both generations counts twice.
+    /// Number of subjects and tags. One that is in both generations counts twice.
     pub(crate) fn len(&self) -> usize {
         self.older.len() + self.newer.len()
     }
@@ -91,13 +88,46 @@ impl SubjectLastIndexCache {
             if !subject.is_empty() {
                 self.newer.insert(key(subject), before + number);
             }
+            let tags = EncodedSubjectAndHeaders::tags_of(envelope);
+            plant!(TableLacksTagsWithoutSubject if subject.is_empty(), continue);
+            for tag in tags.keys() {
+                self.newer.insert(tag_key(tag), before + number);
+            }
         }
     }
 
     /// The last operation with that subject, if that is above the floor.
     pub(crate) fn last(&self, subject: &str) -> Option<OperationIndex> {
-        let key = key(subject.as_bytes());
+        self.get(key(subject.as_bytes()))
+    }
+
+    fn get(&self, key: [u8; 16]) -> Option<OperationIndex> {
         self.newer.get(&key).or_else(|| self.older.get(&key)).copied()
+    }
+
+    /// No operation after this one matches the filter: a tag of each alternative, or every subject, has not occurred since. It is at least
+    /// the floor.
+    pub(crate) fn last_possible_match(&self, filter: &OperationFilter) -> OperationIndex {
+        let unknown = self.floor;
+        plant!(ForgottenTagIsUnused, let unknown = OperationIndex(0));
+        let last = |key| self.get(key).unwrap_or(unknown);
+        let of_alternative = |tags: Tags<'_>| tags.keys().map(|tag| last(tag_key(tag))).min();
+        let by_tags = filter
+            .tags()
+            .and_then(|tags| tags.alternatives().filter_map(of_alternative).max());
+        plant!(OnlyFirstAlternative, let by_tags = filter.tags().and_then(|tags| tags.alternatives().find_map(of_alternative)));
+        let of_patterns = filter.patterns().iter().map(|pattern| {
+            if pattern.is_prefix {
+                OperationIndex::MAX
+            } else {
+                last(key(&pattern.text))
+            }
+        });
+        by_tags
+            .into_iter()
+            .chain(of_patterns.max())
+            .min()
+            .unwrap_or(OperationIndex::MAX)
     }
 
     /// Drops the older generation once the newer has half of `subjects_max`. It waits until the older is committed; the limit on
@@ -109,6 +139,18 @@ impl SubjectLastIndexCache {
             self.newer.clear();
         }
     }
+}
+
+/// The last operation before the entries in memory. It is committed.
+pub(crate) fn before_recent_entries(log: &ReplicaLog) -> OperationIndex {
+    let first = log.recent().next();
+    first.map_or(log.replicated_state().operation_index, |first| {
+        first.operation_index - first.operation_count()
+    })
+}
+
+fn tag_key(tag: &[u8]) -> [u8; 16] {
+    xxh3_128_with_seed(tag, 1).to_le_bytes()
 }
 
 fn key(subject: &[u8]) -> [u8; 16] {

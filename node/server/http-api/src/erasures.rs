@@ -61,6 +61,7 @@ fn parse(body: Bytes) -> Result<v1::EraseRequest, HttpProblem> {
         dry_run: false,
         force: selection.force.unwrap_or(false),
         ignore_original_time: selection.ignore_original_time.unwrap_or(false),
+        tagged: Default::default(),
     })
 }
 

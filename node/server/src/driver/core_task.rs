@@ -430,8 +430,9 @@ impl NodeCoreTask {
                 id,
                 through,
                 conditions,
+                filters,
             } => {
-                if !self.io.subjects.request(id, through, conditions) {
+                if !self.io.subjects.request(id, through, conditions, filters) {
                     self.traced_lookups.remove(&id);
                     self.follow_up.push(NodeInput::SubjectsFound { id, found: None });
                 }

@@ -9,6 +9,7 @@ use raftlog_core::{
     ObservedReplicatorStatus, ProposalRejection, QueryRejectionKind, StateMachineQueryError,
     TakeSnapshotError,
 };
+use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::{ERROR_DOMAIN, error, reason};
 use raftlog_replicate_log::NotExecutedReason;
@@ -21,12 +22,26 @@ pub(crate) fn proposal(rejection: ProposalRejection) -> Status {
         ProposalRejection::NotLeader { leader } => no_leader(leader.as_ref()),
         ProposalRejection::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
         ProposalRejection::Backpressure => backpressure(),
+        ProposalRejection::TagsUnavailable => error::status(
+            Code::FailedPrecondition,
+            reason::FEATURE_UNAVAILABLE,
+            format!(
+                "tags, and conditions on prefixes or on all operations, need feature level {}: finalize the upgrade with 'raftctl \
+                 feature-level raise'",
+                FeatureLevel::TAGS
+            ),
+        ),
         ProposalRejection::ConditionFailed { subject, index } => with_metadata(
             Code::FailedPrecondition,
             reason::CONDITION_FAILED,
-            format!(
-                "the subject {subject:?} was changed by operation {index}; read it again, and decide again"
-            ),
+            match &*subject {
+                "" => {
+                    format!("operation {index} matches a condition, and is new; read again, and decide again")
+                }
+                _ => format!(
+                    "the subject {subject:?} was changed by operation {index}; read it again, and decide again"
+                ),
+            },
             [("subject", subject), ("index", index.to_string())],
         ),
         ProposalRejection::ConditionTooOld { first_index } => with_metadata(

@@ -1,9 +1,13 @@
-//! Asks the index of this node's replicator for the last operations of subjects. The core needs them for conditions that reach back further
-//! than its table of subjects. One call is in progress at a time, and the lookups that arrive meanwhile share the next.
+//! Asks the index of this node's replicator for the last operations of subjects, and for the first matches of filters. The core needs them
+//! for conditions that reach back further than its memory. One call is in progress at a time, and the lookups that arrive meanwhile share the next.
 
 use std::time::Duration;
 
-use raftlog_core::{AppendCondition, NodeInput, SubjectLookupId, SubjectLookupResponse};
+use prost::Message as _;
+use raftlog_core::{
+    AppendCondition, FilterLookup, FilterLookupResult, NodeInput, SubjectLookupId, SubjectLookupResponse,
+};
+use raftlog_model::attributes::TagFilter;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, v1};
 use tokio::sync::{mpsc, watch};
@@ -17,12 +21,25 @@ use crate::telemetry::metrics::NodeMetrics;
 const LOOKUPS_MAX: usize = 8_192;
 /// Submissions do not wait longer for a replicator that lags, hangs or restarts. They are then rejected, and clients retry them.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A call takes no further filter once it has this many bytes of them, so that it stays far below the limit of a message.
+const FILTER_BYTES_PER_CALL: usize = 1 << 20;
 
 struct QueuedSubjectLookup {
     id: SubjectLookupId,
     through: OperationIndex,
     conditions: Vec<AppendCondition>,
+    filters: Vec<FilterLookup>,
     deadline: Instant,
+}
+
+impl QueuedSubjectLookup {
+    fn counts(&self) -> (usize, usize) {
+        (self.conditions.len(), self.filters.len())
+    }
+
+    fn len(&self) -> usize {
+        self.conditions.len() + self.filters.len()
+    }
 }
 
 /// Takes the lookups of the core.
@@ -48,11 +65,13 @@ impl SubjectLookupClient {
         id: SubjectLookupId,
         through: OperationIndex,
         conditions: Vec<AppendCondition>,
+        filters: Vec<FilterLookup>,
     ) -> bool {
         let lookup = QueuedSubjectLookup {
             id,
             through,
             conditions,
+            filters,
             deadline: Instant::now() + RESPONSE_TIMEOUT,
         };
         self.lookups.try_send(lookup).is_ok()
@@ -66,12 +85,12 @@ async fn serve_lookups(
     metrics: NodeMetrics,
 ) {
     while let Some(oldest) = queue.recv().await {
-        let mut conditions = oldest.conditions.len();
+        let mut conditions = oldest.len();
         let mut batch = vec![oldest];
         while conditions < LOOKED_UP_SUBJECTS_MAX
             && let Ok(next) = queue.try_recv()
         {
-            conditions += next.conditions.len();
+            conditions += next.len();
             batch.push(next);
         }
         let waiting = batch.iter().map(|lookup| (lookup.id, lookup.deadline)).collect();
@@ -119,30 +138,39 @@ async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
     call: impl Fn(v1::LookUpSubjectsRequest) -> F,
 ) -> Option<Vec<SubjectLookupResponse>> {
     let through = batch.iter().map(|lookup| lookup.through).max()?.0;
-    let counts: Vec<usize> = batch.iter().map(|lookup| lookup.conditions.len()).collect();
+    let counts: Vec<_> = batch.iter().map(QueuedSubjectLookup::counts).collect();
     let mut asked = Vec::new();
+    let mut asked_filters = Vec::new();
     for lookup in batch {
         asked.extend(lookup.conditions.drain(..).map(|condition| v1::Condition {
             subject: condition.subject,
             unchanged_since: condition.unchanged_since.0,
+            ..v1::Condition::default()
         }));
+        asked_filters.extend(lookup.filters.iter().map(encode_filter));
     }
+    let mut searched_filters = Vec::new();
     let mut last_indexes = Vec::new();
     let mut cutoffs = Vec::new();
     let mut first_index = 0;
     let mut searched_through = u64::MAX;
     let mut asked = asked.into_iter();
-    while asked.len() > 0 {
+    let mut asked_filters = asked_filters.into_iter();
+    while asked.len() + asked_filters.len() > 0 {
         let conditions: Vec<_> = asked.by_ref().take(LOOKED_UP_SUBJECTS_MAX).collect();
-        let count = conditions.len();
+        let room = (LOOKED_UP_SUBJECTS_MAX - conditions.len()).min(fitting(asked_filters.as_slice()));
+        let filters: Vec<_> = asked_filters.by_ref().take(room).collect();
+        let counts = (conditions.len(), filters.len());
         let request = v1::LookUpSubjectsRequest {
             cluster_id,
             through,
             conditions,
+            filters,
         };
         let response = call(request)
             .await
-            .filter(|response| response.last_indexes.len() == count)?;
+            .filter(|response| (response.last_indexes.len(), response.filters.len()) == counts)?;
+        searched_filters.extend(response.filters);
         last_indexes.extend(response.last_indexes);
         cutoffs.extend(response.expired_through);
         cutoffs.resize(last_indexes.len(), 0);
@@ -151,13 +179,48 @@ async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
     }
     let mut last_indexes = last_indexes.into_iter().map(OperationIndex);
     let mut cutoffs = cutoffs.into_iter().map(OperationIndex);
-    let found = counts.into_iter().map(|count| SubjectLookupResponse {
+    let mut searched_filters = searched_filters.into_iter().map(|it| FilterLookupResult {
+        first_index: OperationIndex(it.first_index),
+        searched_through: OperationIndex(it.searched_through),
+        match_subject: it.match_subject,
+        expired_through: OperationIndex(it.expired_through),
+    });
+    let found = counts.into_iter().map(|(count, filters)| SubjectLookupResponse {
+        filters: searched_filters.by_ref().take(filters).collect(),
         last_indexes: last_indexes.by_ref().take(count).collect(),
         first_index: OperationIndex(first_index),
         searched_through: OperationIndex(searched_through),
         expired_through: cutoffs.by_ref().take(count).collect(),
     });
     Some(found.collect())
+}
+
+fn encode_filter(FilterLookup { filter, after }: &FilterLookup) -> v1::Condition {
+    let texts = |is_prefix| {
+        let patterns = filter.patterns().iter();
+        let given = patterns.filter(|it| it.is_prefix == is_prefix && !it.text.is_empty());
+        given
+            .map(|it| String::from_utf8_lossy(&it.text).into_owned())
+            .collect()
+    };
+    v1::Condition {
+        unchanged_since: after.0,
+        subjects: texts(false),
+        prefixes: texts(true),
+        tags: filter.tags().map_or_default(TagFilter::to_texts),
+        ..v1::Condition::default()
+    }
+}
+
+/// The number of these filters that fit into one call. It is 0 only if there are none.
+fn fitting(filters: &[v1::Condition]) -> usize {
+    let mut bytes = 0;
+    let has_room = |filter: &&v1::Condition| {
+        let has_room = bytes < FILTER_BYTES_PER_CALL;
+        bytes += filter.encoded_len();
+        has_room
+    };
+    filters.iter().take_while(has_room).count()
 }
 
 #[cfg(test)]
@@ -177,6 +240,7 @@ mod tests {
             id: 1,
             through: OperationIndex(through),
             conditions: since.map(condition).collect(),
+            filters: Vec::new(),
             deadline: Instant::now(),
         }
     }
@@ -198,6 +262,7 @@ mod tests {
                     .filter(|_| calls.get() > 1)
                     .map(|_| 1)
                     .collect(),
+                filters: Vec::new(),
             }))
         };
         let ranges = [0..2, 2..5_000, 5_000..5_001];
@@ -214,6 +279,7 @@ mod tests {
             last_indexes: since.map(OperationIndex).collect(),
             first_index: OperationIndex(2),
             searched_through: OperationIndex(10),
+            filters: Vec::new(),
         });
         assert_eq!(search(1, &mut batch, call).await.unwrap(), expected);
     }
@@ -224,7 +290,7 @@ mod tests {
             last_indexes: vec![OperationIndex(index)],
             first_index: OperationIndex(1),
             searched_through: OperationIndex(9),
-            expired_through: Vec::new(),
+            ..SubjectLookupResponse::default()
         };
         let replied = tokio::sync::Notify::new();
         let mut replies = Vec::new();

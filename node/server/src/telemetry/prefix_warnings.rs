@@ -23,8 +23,8 @@ impl PrefixConditionWarningLimiter {
         for AppendCondition { subject, .. } in conditions {
             if resembles_prefix(subject) && self.admit(clock::now(), subject) {
                 tracing::warn!(
-                    "A condition on {subject:?} guards only that exact subject, and no prefix or pattern: to guard several subjects, let \
-                     all their writers also append to one shared subject, and put the condition on that"
+                    "A condition on {subject:?} guards only that exact subject, and no prefix or pattern: to guard all subjects that \
+                     begin with a text, give it in the condition's prefixes"
                 );
             }
         }

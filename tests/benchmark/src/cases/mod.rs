@@ -14,4 +14,5 @@ pub(crate) mod speed;
 pub(crate) mod storage;
 pub(crate) mod stuck;
 pub(crate) mod subjects;
+pub(crate) mod tags;
 pub(crate) mod timeouts;

@@ -210,7 +210,9 @@ impl SimCluster {
                 ProposalRejection::NotAppended(_) | ProposalRejection::ForeignSession => {
                     CoveragePoint::RejectedNotAppended
                 }
-                ProposalRejection::InvalidOperation(_) => CoveragePoint::ConditionInvalid,
+                ProposalRejection::InvalidOperation(_) | ProposalRejection::TagsUnavailable => {
+                    CoveragePoint::ConditionInvalid
+                }
                 ProposalRejection::SequenceReused(_) => CoveragePoint::SequenceReused,
                 ProposalRejection::ConditionFailed { .. } => CoveragePoint::ConditionFailed,
                 ProposalRejection::ConditionTooOld { .. } => CoveragePoint::ConditionTooOld,

@@ -57,6 +57,7 @@ impl SimCluster {
                     .iter()
                     .map(|condition| cutoffs.of_subject(&condition.subject))
                     .collect(),
+                ..Default::default()
             }
         });
         let is_disturbed = !self.has_healed() && self.one_in(self.options.late_lookup_of);

@@ -299,6 +299,7 @@ impl SimCluster {
             ),
             NodeOutput::Replicator(message) => self.send_to_replicator(number, message),
             NodeOutput::LookUpSubjects {
+                filters: _,
                 id,
                 through,
                 conditions,

@@ -315,6 +315,7 @@ impl SimConsumerClients {
                     settings: Some(settings),
                     update: true,
                     worker: String::new(),
+                    ..Default::default()
                 })
             }
             (Some(SimConsumerRepairAction::Reset(first)), _) => {

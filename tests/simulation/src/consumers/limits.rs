@@ -48,6 +48,7 @@ pub(super) fn next_request(
         settings: Some(settings),
         update: true,
         worker: String::new(),
+        ..Default::default()
     }))
 }
 

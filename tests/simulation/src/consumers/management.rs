@@ -61,6 +61,7 @@ fn next_request(name: String, stored: &StoredConsumer, world: &mut ConsumerSimWo
                 settings: Some(settings),
                 update: true,
                 worker: String::new(),
+                ..Default::default()
             })
         }
         3..10 => {

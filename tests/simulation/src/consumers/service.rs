@@ -315,6 +315,7 @@ impl SimWorkerDeployment {
             settings: Some(settings),
             update: true,
             worker: pod.worker(),
+            ..Default::default()
         };
         self.new_call(pod, Request::Declare(request))
     }

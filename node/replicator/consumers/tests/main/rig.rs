@@ -444,6 +444,7 @@ impl ConsumerFixture {
             settings: Some(settings),
             update: false,
             worker: self.worker.clone(),
+            ..Default::default()
         }
     }
 

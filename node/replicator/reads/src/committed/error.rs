@@ -50,7 +50,7 @@ pub enum LogReadError {
     InvalidToken,
     /// The token is from a watch that may have left out matches of this filter before that operation.
     #[error(
-        "resume_token is from a watch with another filter, so the earlier operations of the added subjects would be missing: give the \
+        "resume_token is from a watch with another filter, so the earlier operations of the added subjects or tags would be missing: give the \
          same filter, or start again without the token; if those operations are not needed, start at index {0} (--from {0})"
     )]
     WiderFilter(OperationIndex),

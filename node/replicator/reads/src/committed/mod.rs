@@ -56,7 +56,7 @@ pub trait CommittedLog: Debug + Send + Sync {
     /// The cluster, once it is known, and its changes.
     fn cluster(&self) -> watch::Receiver<Option<ClusterId>>;
 
-    /// The lowest operation with a subject that a node has sent to this process, and its changes.
+    /// The lowest operation with a subject or a tag that a node has sent to this process, and its changes.
     fn first_subject(&self) -> watch::Receiver<Option<OperationIndex>>;
 
     /// No operation before this has attributes, such as a subject. It is at most one above the commit index.

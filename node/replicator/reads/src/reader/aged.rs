@@ -14,7 +14,7 @@ use raftlog_time::UnixMicros;
 use super::OperationReader;
 use super::schedule_removal::{PAGES_MAX, next_page};
 use crate::committed::LogReadError;
-use crate::subjects::SubjectFilter;
+use crate::subjects::OperationFilter;
 
 impl OperationReader {
     /// Searches the beginning of the range of a selection, which is committed up to `commit`. The search ends with the first page that has
@@ -35,9 +35,9 @@ impl OperationReader {
         };
         let filter = match kind {
             AgedOperationKind::WithdrawnSetting => {
-                SubjectFilter::of_prefixes(&selection.schedule_prefixes().collect::<Vec<_>>())
+                OperationFilter::of_prefixes(&selection.schedule_prefixes().collect::<Vec<_>>())
             }
-            AgedOperationKind::OldImport => SubjectFilter::of_erasure(selection),
+            AgedOperationKind::OldImport => selection.filter(),
         };
         let (from, mut through) = selection.range().into_inner();
         let from = from.max(self.first_with_subject());
@@ -83,8 +83,8 @@ impl OperationReader {
         let pending = self.pending_in(&settings, commit).await?;
         let mut withdrawn = Vec::new();
         for setting in settings.into_iter().filter(|it| !pending.contains(&it.index)) {
-            let filter =
-                SubjectFilter::new(&[setting.subject().to_owned()], &[]).expect("it is a subject of the log");
+            let filter = OperationFilter::new(&[setting.subject().to_owned()], &[])
+                .expect("it is a subject of the log");
             let mut cursor = self.read(setting.index + 1, filter).until(commit, Some(1));
             let next = next_page(&mut cursor).await?.pop();
             if next.is_some_and(|it| {

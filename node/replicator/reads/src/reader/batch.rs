@@ -9,7 +9,7 @@ use std::sync::Arc;
 use prometheus_client::metrics::counter::Counter;
 use prost::Message as _;
 use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, string};
-use raftlog_model::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
+use raftlog_model::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX, Tags};
 use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::EncodedLogTailBatch;
@@ -18,14 +18,14 @@ use raftlog_replicate_log::LogOperation;
 use tokio::time::Instant;
 
 use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource, TOKEN_BYTES};
-use crate::subjects::{SubjectFilter, SubjectFilterFingerprint};
+use crate::subjects::{OperationFilter, OperationFilterFingerprint};
 
 /// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own.
 pub(super) const BATCH_BYTES: usize = 256 << 10;
-/// The share of the budget that is reserved before operations are read, as their size is not known yet. The last bytes are for numbers and
-/// the resume token.
+/// The share of the budget that is reserved before operations are read, as their size is not known yet. The envelope counts twice, because
+/// filters need a copy of subject and tags. The last bytes are for numbers and the resume token.
 pub(super) const ENCODED_BYTES_MAX: usize =
-    OPERATION_BYTES_MAX + ENVELOPE_BYTES_MAX + SUBMITTER_BYTES_MAX + 256;
+    OPERATION_BYTES_MAX + 2 * ENVELOPE_BYTES_MAX + SUBMITTER_BYTES_MAX + 256;
 /// A buffer is shrunk only if that frees more than one of this many parts. Cutting a few bytes off a large block would leave a hole in the
 /// heap that is too short for the next such block.
 const SHRINK_PARTS: usize = 8;
@@ -50,7 +50,8 @@ pub(super) struct ReadBatchEncodingOptions {
 #[derive(Debug)]
 pub(super) struct EncodedOperations {
     bytes: Vec<u8>,
-    subjects: Vec<u8>,
+    /// The subjects and tags, for filters.
+    texts: Vec<u8>,
     entries: Vec<EncodedOperationOffsets>,
     pub(super) last: ResumeTokenSource,
     last_erasure: u64,
@@ -58,12 +59,13 @@ pub(super) struct EncodedOperations {
     share: MemoryBudgetReservation,
 }
 
-/// Where an operation is in [`EncodedOperations::bytes`] and [`EncodedOperations::subjects`].
+/// Where an operation is in [`EncodedOperations::bytes`] and [`EncodedOperations::texts`].
 #[derive(Debug)]
 struct EncodedOperationOffsets {
     index: OperationIndex,
     bytes: Range<usize>,
     subject: Range<usize>,
+    tags: Range<usize>,
     is_erased: bool,
     is_hole: bool,
 }
@@ -111,7 +113,7 @@ pub struct ReadBatchIndexRange {
     pub has_holes: bool,
     pub(super) encoding: ReadBatchEncodingOptions,
     /// The filter that the resume tokens name.
-    pub(super) token_filter: Option<SubjectFilterFingerprint>,
+    pub(super) token_filter: Option<OperationFilterFingerprint>,
 }
 
 impl EncodedLogTailBatch for EncodedOperations {
@@ -136,7 +138,7 @@ impl ReadBatchBuilder {
     ) -> Self {
         let encoded = EncodedOperations {
             bytes: Vec::new(),
-            subjects: Vec::new(),
+            texts: Vec::new(),
             entries: Vec::new(),
             last: ResumeTokenSource::default(),
             last_erasure: 0,
@@ -171,7 +173,7 @@ impl ReadBatchBuilder {
             encoded.bytes.shrink_to_fit();
         }
         let lookup =
-            encoded.subjects.capacity() + encoded.entries.capacity() * size_of::<EncodedOperationOffsets>();
+            encoded.texts.capacity() + encoded.entries.capacity() * size_of::<EncodedOperationOffsets>();
         encoded
             .share
             .shrink_to(size_of::<EncodedOperations>() + encoded.bytes.capacity() + lookup);
@@ -193,6 +195,8 @@ impl ReadCursorSink for ReadBatchBuilder {
         let encoded = &mut self.encoded;
         encoded.last = ResumeTokenSource::of(&operation);
         let ReadBatchEncodingOptions { tokens, hashes } = encoded.encoding;
+        let tags_start = encoded.texts.len();
+        encoded.texts.extend_from_slice(operation.tags().as_bytes());
         let mut logged = to_logged_operation(operation);
         hashes.apply(&mut logged);
         let token = tokens.map(|cluster| ParsedResumeToken::after(encoded.last, cluster, hashes).to_string());
@@ -200,17 +204,18 @@ impl ReadCursorSink for ReadBatchBuilder {
             .as_ref()
             .map_or(0, |it| string::encoded_len(TOKEN_FIELD, it));
         let start = encoded.bytes.len();
-        let subject_start = encoded.subjects.len();
+        let subject_start = encoded.texts.len();
         encode_head((logged.encoded_len() + token_bytes) as u64, &mut encoded.bytes);
         logged.encode_raw(&mut encoded.bytes);
         if let Some(token) = &token {
             string::encode(TOKEN_FIELD, token, &mut encoded.bytes);
         }
-        encoded.subjects.extend_from_slice(logged.subject.as_bytes());
+        encoded.texts.extend_from_slice(logged.subject.as_bytes());
         encoded.entries.push(EncodedOperationOffsets {
             index: encoded.last.index,
             bytes: start..encoded.bytes.len(),
-            subject: subject_start..encoded.subjects.len(),
+            subject: subject_start..encoded.texts.len(),
+            tags: tags_start..subject_start,
             is_erased: logged.erased,
             is_hole: logged.expired_operations > 0,
         });
@@ -222,11 +227,12 @@ impl ReadBatch {
     pub(super) fn select(
         encoded: Arc<EncodedOperations>,
         from: OperationIndex,
-        filter: Option<&SubjectFilter>,
+        filter: Option<&OperationFilter>,
     ) -> Option<Self> {
         let is_match = |(_, entry): &(usize, &EncodedOperationOffsets)| {
+            let tags = Tags::from_stored(&encoded.texts[entry.tags.clone()]);
             entry.index >= from
-                && filter.is_none_or(|it| it.matches(&encoded.subjects[entry.subject.clone()]))
+                && filter.is_none_or(|it| it.matches(&encoded.texts[entry.subject.clone()], tags))
         };
         let mut matches = encoded.entries.iter().enumerate().filter(is_match).peekable();
         let first = matches.peek()?.1.index;
@@ -263,7 +269,7 @@ impl ReadBatch {
 
     /// Lets the resume tokens of the operations name this filter.
     #[must_use]
-    pub fn with_token_filter(mut self, filter: Option<SubjectFilterFingerprint>) -> Self {
+    pub fn with_token_filter(mut self, filter: Option<OperationFilterFingerprint>) -> Self {
         self.span.token_filter = filter.filter(|_| self.span.encoding.tokens.is_some());
         let mut bytes = 0;
         self.for_each_slice(|slice| bytes += slice.len());
@@ -330,6 +336,7 @@ pub fn to_logged_operation(operation: LogOperation) -> v1::LoggedOperation {
             logged.subject = attributes.envelope.subject().into();
             let headers = attributes.envelope.headers();
             logged.headers = headers.map(|(name, value)| (name.into(), value.into())).collect();
+            logged.tags = attributes.envelope.tags().to_vec();
             logged.derived_id = attributes.envelope.derived_id().unwrap_or_default().into();
         }
         logged.time_micros = attributes.time.0;

@@ -19,7 +19,7 @@ use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource};
 use super::{ExpiredReadGuard, ExpiredReadPolicy, OperationReader, READS_MAX, ReadLane, ReportedExpiry};
 use crate::committed::LogReadError;
 use crate::subjects::{
-    LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSubscriptionHandle, SubscriptionMatchHint,
+    LogSearchDirection, LogSearchRange, OperationFilter, SubjectSubscriptionHandle, SubscriptionMatchHint,
 };
 
 /// A cursor counts as being at the end of the log for this long after it was last there.
@@ -35,7 +35,7 @@ const RESTARTS_MAX: u8 = 8;
 #[derive(Debug)]
 pub struct ReadCursor {
     reader: Arc<OperationReader>,
-    filter: Option<SubjectFilter>,
+    filter: Option<OperationFilter>,
     next: OperationIndex,
     /// The end of the range; `None` if it follows the log.
     to: Option<OperationIndex>,
@@ -73,7 +73,7 @@ impl ReadCursor {
     pub(super) fn new(
         reader: Arc<OperationReader>,
         next: OperationIndex,
-        filter: Option<SubjectFilter>,
+        filter: Option<OperationFilter>,
     ) -> Self {
         Self {
             reader,
@@ -160,7 +160,7 @@ impl ReadCursor {
         self.to
     }
 
-    /// Whether only some subjects are read.
+    /// Whether only some subjects or tags are read.
     pub fn has_filter(&self) -> bool {
         self.filter.is_some()
     }
@@ -394,7 +394,7 @@ impl ReadCursor {
         let Some(filter) = &self.filter else {
             return self.next > self.commit();
         };
-        let subscribe = || self.reader.index.subscribe(filter.clone());
+        let subscribe = || self.reader.index.subscribe(filter);
         let news = self
             .subscription
             .get_or_insert_with(subscribe)
@@ -466,7 +466,7 @@ impl ReadCursor {
 
     async fn collect_matches(
         &mut self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         collector: &mut impl ReadCursorSink,
         to: OperationIndex,
     ) -> Result<(), LogReadError> {
@@ -499,7 +499,7 @@ impl ReadCursor {
                 plan.fetched(&operations);
             }
             for operation in operations {
-                let is_match = !operation.is_hole() && filter.matches(operation.subject().as_bytes());
+                let is_match = operation.matches(filter);
                 if is_match && !collector.fits(&operation) {
                     return Ok(());
                 }

@@ -13,7 +13,7 @@ use raftlog_time::UnixMicros;
 use super::schedule_removal::next_page;
 use super::{OperationReader, ReadCursorSink, ReadLane};
 use crate::committed::LogReadError;
-use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter};
+use crate::subjects::{LogSearchDirection, LogSearchRange, OperationFilter};
 
 /// A periodic erasure looks for its predecessor among this many of the latest erasures.
 const PREDECESSORS_MAX: u64 = 1_000;
@@ -40,7 +40,7 @@ impl OperationReader {
     pub async fn search_chunks(&self, search: &ErasureChunkSearch) -> BTreeSet<ChunkRange> {
         let mut found = BTreeSet::new();
         for erasure in &search.erasures {
-            let filter = SubjectFilter::of_erasure_with_schedules(erasure);
+            let filter = erasure.filter_with_schedules();
             let (from, through) = erasure.range().into_inner();
             // No subject matches from the current chunk up to just before this operation.
             let mut candidate = OperationIndex(0);
@@ -62,7 +62,7 @@ impl OperationReader {
     /// The first operation of a range that may match; `OperationIndex::MAX` if none does.
     pub(super) async fn first_candidate(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         mut next: OperationIndex,
         last: OperationIndex,
     ) -> OperationIndex {
@@ -124,7 +124,7 @@ impl OperationReader {
         selection: &ErasureSelection,
         through: OperationIndex,
     ) -> Result<bool, LogReadError> {
-        let filter = SubjectFilter::of_erasure_with_schedules(selection);
+        let filter = selection.filter_with_schedules();
         let mut cursor = self
             .read(self.first_with_subject(), filter)
             .until(through, Some(1));
@@ -168,7 +168,7 @@ impl OperationReader {
                 break;
             }
         }
-        if let Some(filter) = SubjectFilter::of_erasure(erasure) {
+        if let Some(filter) = erasure.filter() {
             let mut cursor = self
                 .read(OperationIndex(erasure.from), Some(filter))
                 .until(first - 1, Some(1));
@@ -185,7 +185,7 @@ impl OperationReader {
     /// The end of the recent erasures with the same selection, or 0. It is 0 too after a restore has ignored an erasure, which may have
     /// left data before that end.
     async fn covered_through(self: &Arc<Self>, erasure: &ErasureSelection) -> Result<u64, LogReadError> {
-        let filter = SubjectFilter::new(&[ERASE_SUBJECT.to_owned()], &[]).expect("the subject is valid");
+        let filter = OperationFilter::new(&[ERASE_SUBJECT.to_owned()], &[]).expect("the subject is valid");
         let held = self.log.dropped().borrow().index + 1;
         let last = *self.log.last_erasure().borrow();
         let first = self

@@ -14,7 +14,7 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::hole::push_joining_holes;
 
-use crate::subjects::SubjectFilter;
+use crate::subjects::OperationFilter;
 
 /// The fields of a response that describe the expired operations which it may lack. Both are 0 if it lacks none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl ExpiredReadPolicy {
 #[derive(Debug, Clone)]
 pub struct ExpiredReadGuard {
     policy: ExpiredReadPolicy,
-    filter: Option<SubjectFilter>,
+    filter: Option<OperationFilter>,
     /// The rest of the read either may pass over what these cutoffs expire, or meets none of it.
     accepted: Arc<ExpiryCutoffs>,
     reported: ReportedExpiry,
@@ -59,7 +59,7 @@ impl ExpiredReadGuard {
     /// The guard of a read that begins at `from`, under these cutoffs.
     pub fn new(
         policy: ExpiredReadPolicy,
-        filter: Option<SubjectFilter>,
+        filter: Option<OperationFilter>,
         from: OperationIndex,
         cutoffs: Arc<ExpiryCutoffs>,
     ) -> Self {

@@ -14,7 +14,7 @@ use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, ScheduleRecord, ScheduleS
 use super::schedule_removal::{PAGES_MAX, next_page};
 use super::{OperationReader, ReadLane};
 use crate::committed::LogReadError;
-use crate::subjects::SubjectFilter;
+use crate::subjects::OperationFilter;
 
 impl OperationReader {
     /// Serves a request about this committed erasure.
@@ -83,7 +83,7 @@ impl OperationReader {
         index: OperationIndex,
     ) -> Result<Option<LogOperation>, LogReadError> {
         let filter =
-            SubjectFilter::new(&[subject.to_owned()], &[]).expect("the subject is that of an operation");
+            OperationFilter::new(&[subject.to_owned()], &[]).expect("the subject is that of an operation");
         let lane = ReadLane::Reserved;
         let previous = self
             .start_of_last(OperationIndex(1), index - 1, filter.as_ref(), 1, lane)

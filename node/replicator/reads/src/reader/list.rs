@@ -11,7 +11,7 @@ use raftlog_proto::{SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECT_BYTES_MAX, SUBJECTS_P
 use super::batch::ENCODED_BYTES_MAX;
 use super::{LogHashVisibility, OperationReader, to_logged_operation};
 use crate::committed::LogReadError;
-use crate::subjects::{LatestSubjectOperation, SubjectFilter, SubjectListPage, SubjectLookupError};
+use crate::subjects::{LatestSubjectOperation, OperationFilter, SubjectListPage, SubjectLookupError};
 
 const LIMIT_DEFAULT: usize = 100;
 pub(super) const LIMIT_MAX: usize = 1_000;
@@ -86,7 +86,7 @@ impl OperationReader {
         empty: impl FnOnce(RangeInclusive<OperationIndex>) -> SubjectListPage,
     ) -> Result<SubjectListPage, LogReadError> {
         let from = OperationIndex(request.from_index.max(1));
-        let held_from = || self.first_readable_from(from, Some(&SubjectFilter::any_subject()));
+        let held_from = || self.first_readable_from(from, Some(&OperationFilter::any_subject()));
         let page = empty(held_from()?..=to);
         match self.index.list(page).await {
             Ok(page) => Ok(page),

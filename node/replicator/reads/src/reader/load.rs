@@ -1,4 +1,4 @@
-//! A **load** is a short read of subjects that is served in one piece: one search of the index, and then the cache or the log.
+//! A **load** is a short read of subjects or tags that is served in one piece: one search of the index, and then the cache or the log.
 //!
 //! A load returns exactly the operations that a cursor would, or it leaves the whole read to a cursor. It does that whenever it would have
 //! to wait or to scan: for a long result, a gap in the index, a used-up budget or a fetch that fails or is slow. So no load blocks the
@@ -27,7 +27,7 @@ use super::{
     mask_expired,
 };
 use crate::committed::{ImmediateFetch, LogReadError};
-use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSearch};
+use crate::subjects::{LogSearchDirection, LogSearchRange, OperationFilter, SubjectSearch};
 
 /// Maximum number of operations in a load. For more, the cost of a stream hardly matters.
 const LOAD_OPERATIONS_MAX: usize = 256;
@@ -47,8 +47,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// A read of the operations from `from` to `to` that match a filter.
 #[derive(Debug, Clone)]
 pub struct SubjectReadRequest {
-    /// The subjects.
-    pub filter: SubjectFilter,
+    /// The subjects or tags.
+    pub filter: OperationFilter,
     /// At least 1, and at most one beyond `to`.
     pub from: OperationIndex,
     /// A committed operation, or 0.
@@ -306,7 +306,7 @@ impl ReadManyCallContext<'_> {
     /// Takes the ascending matches from the cache, and fetches the others.
     async fn collect(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         matches: &[OperationIndex],
         partial: &mut PartialSubjectRead,
     ) -> Result<(), ReadNeedsStreamError> {
@@ -359,7 +359,7 @@ impl ReadManyCallContext<'_> {
 
     async fn fetch_all(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         mut waiting: Vec<MissingRun<'_>>,
         partial: &mut PartialSubjectRead,
     ) -> Result<(), ReadNeedsStreamError> {
@@ -398,7 +398,7 @@ impl ReadManyCallContext<'_> {
     /// Takes the operations from the start of a run on. Returns the matches that they do not reach.
     fn add_fetched<'a>(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         run: &'a [OperationIndex],
         operations: Vec<LogOperation>,
         partial: &mut PartialSubjectRead,
@@ -412,7 +412,7 @@ impl ReadManyCallContext<'_> {
                     self.add(filter, operation.index, self.cache(operation), partial)?;
                     rest = later;
                 }
-                None if operation.subject().is_empty() => {}
+                None if operation.subject().is_empty() && operation.tags().is_empty() => {}
                 None => _ = self.cache(operation),
             }
         }
@@ -435,7 +435,7 @@ impl ReadManyCallContext<'_> {
 
     fn add(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         index: OperationIndex,
         entry: OperationCacheEntry,
         partial: &mut PartialSubjectRead,
@@ -444,7 +444,7 @@ impl ReadManyCallContext<'_> {
             return Err(ReadNeedsStreamError);
         };
         // Not even a wrong index file may give a client the operation of another subject.
-        if !filter.matches(operation.subject()) {
+        if !filter.matches(operation.subject(), operation.tags()) {
             return Err(ReadNeedsStreamError);
         }
         if partial.bytes + operation.bytes() > LOAD_BYTES_MAX {

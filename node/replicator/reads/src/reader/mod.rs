@@ -11,7 +11,7 @@
 //!
 //! A caller that bounds its own memory, and wants the operations themselves, [collects](ReadCursor::collect) them without batches.
 //!
-//! Short reads of subjects need no cursor: [`OperationReader::load`] serves many at once, and caches their operations.
+//! Short reads of subjects or tags need no cursor: [`OperationReader::load`] serves many at once, and caches their operations.
 //!
 //! Nothing here returns an expired operation. A cursor passes over them, unless it is given an [`ExpiredReadGuard`].
 
@@ -23,6 +23,7 @@ mod cursor;
 mod erasure;
 mod expiry;
 mod expiry_guard;
+mod first_match;
 mod late_firings;
 mod list;
 mod list_schedules;
@@ -47,13 +48,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use crate::committed::{CommittedLog, LogReadError};
-use crate::subjects::{SubjectFilter, SubjectIndex};
+use crate::subjects::{OperationFilter, SubjectIndex};
 use batch::{BATCH_BYTES, ENCODED_BYTES_MAX, EncodedOperations, ReadBatchBuilder, ReadBatchEncodingOptions};
 use cache::OperationCache;
 
 pub use batch::{ReadBatch, ReadBatchIndexRange, ReadCursorSink, to_logged_operation};
 pub use cursor::{ReadCursor, ReadCursorOutcome};
 pub use expiry_guard::{ExpiredReadGuard, ExpiredReadPolicy, ReportedExpiry, mask_expired};
+pub use first_match::FirstMatchProgress;
 pub use load::{ReadManyResults, SubjectReadLimit, SubjectReadOutcome, SubjectReadRequest};
 pub use token::{LogHashVisibility, ParsedResumeToken};
 
@@ -164,7 +166,7 @@ impl OperationReader {
 
     /// A cursor for the committed operations from `from` on that match the filter. Unless it is given an end, it also returns those
     /// that are committed later. `from` is at least 1.
-    pub fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<SubjectFilter>) -> ReadCursor {
+    pub fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<OperationFilter>) -> ReadCursor {
         ReadCursor::new(Arc::clone(self), from, filter)
     }
 
@@ -188,7 +190,7 @@ impl OperationReader {
     pub fn first_readable_from(
         &self,
         from: OperationIndex,
-        filter: Option<&SubjectFilter>,
+        filter: Option<&OperationFilter>,
     ) -> Result<OperationIndex, LogReadError> {
         let dropped = *self.log.dropped().borrow();
         let first = dropped.index.saturating_add(1);

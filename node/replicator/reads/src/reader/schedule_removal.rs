@@ -13,7 +13,7 @@ use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, ScheduleSetting, owning_s
 use super::batch::BATCH_BYTES;
 use super::{OperationReader, ReadCursor, ReadCursorSink};
 use crate::committed::LogReadError;
-use crate::subjects::{SubjectFilter, SubjectLookupError};
+use crate::subjects::{OperationFilter, SubjectLookupError};
 
 /// A request about an erasure reads about this many pages at most, so that it ends in time.
 pub(super) const PAGES_MAX: usize = 100;
@@ -56,7 +56,7 @@ impl OperationReader {
         let from = self
             .first_with_subject()
             .max(self.cutoffs().of_subject(&prefix) + 1);
-        let filter = SubjectFilter::of_prefixes(&[prefix]).expect("there is a prefix");
+        let filter = OperationFilter::of_prefixes(&[prefix]).expect("there is a prefix");
         self.first_candidate(&filter, from, to).await <= to
     }
 
@@ -226,7 +226,7 @@ impl OperationReader {
     ) -> Option<ReadCursor> {
         let (from, to) = range.into_inner();
         let from = from.max(self.first_with_subject());
-        let filter = SubjectFilter::of_prefixes(prefixes)?;
+        let filter = OperationFilter::of_prefixes(prefixes)?;
         (from <= to).then(|| self.read(from, Some(filter)).until(to, None))
     }
 }

@@ -10,7 +10,7 @@ use raftlog_replicate_log::LogOperation;
 use super::batch::BATCH_BYTES;
 use super::{OperationReader, ReadLane};
 use crate::committed::LogReadError;
-use crate::subjects::{IndexSearchResult, LogSearchDirection, LogSearchRange, SubjectFilter};
+use crate::subjects::{IndexSearchResult, LogSearchDirection, LogSearchRange, OperationFilter};
 
 /// Maximum number of matches that a read asks the index for at a time.
 const SEARCHED_MAX: u64 = 512;
@@ -125,7 +125,7 @@ impl OperationReader {
     /// Plans to read up to `count` matches at the start of a range.
     pub(super) async fn plan(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         range: LogSearchRange,
         count: u64,
     ) -> Result<FilteredReadPlan, LogReadError> {
@@ -139,7 +139,7 @@ impl OperationReader {
         &self,
         from: OperationIndex,
         to: OperationIndex,
-        filter: Option<&SubjectFilter>,
+        filter: Option<&OperationFilter>,
         mut count: u64,
         lane: ReadLane,
     ) -> Result<OperationIndex, LogReadError> {
@@ -182,7 +182,7 @@ impl OperationReader {
 
     async fn scan_backward(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         mut next: OperationIndex,
         last: OperationIndex,
         lane: ReadLane,
@@ -191,11 +191,7 @@ impl OperationReader {
         let mut indexes = Vec::new();
         while next <= last {
             for operation in self.fetch(next, last, BATCH_BYTES).await? {
-                indexes.extend(
-                    filter
-                        .matches(operation.subject().as_bytes())
-                        .then_some(operation.index),
-                );
+                indexes.extend(operation.matches(filter).then_some(operation.index));
                 next = operation.index + 1;
             }
         }
@@ -205,7 +201,7 @@ impl OperationReader {
 
     async fn search(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         range: LogSearchRange,
         count: u64,
     ) -> Result<IndexSearchResult, LogReadError> {

@@ -25,6 +25,18 @@ impl OperationReader {
         }
     }
 
+    /// The last operation before a time, up to the committed operation `to`. If that may have been dropped, it is the last that was.
+    pub async fn last_before(
+        &self,
+        time: UnixMicros,
+        to: OperationIndex,
+    ) -> Result<OperationIndex, LogReadError> {
+        match self.first_since(time, to).await {
+            Ok(first) | Err(LogReadError::Dropped { first, .. }) => Ok(to.min(first - 1)),
+            Err(failed) => Err(failed),
+        }
+    }
+
     /// The operation at `index`, or else the nearest in `range` on either side of a damaged chunk. A bisection can go on with any of them.
     async fn look_up_near(
         &self,

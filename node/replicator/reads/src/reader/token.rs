@@ -5,7 +5,7 @@
 //! A running hash would let a reader of some subjects test guesses about the others. So the tokens of such a reader have a time instead. An
 //! erasure keeps the times, so the cluster that it makes rejects all such tokens of its parent.
 //!
-//! The token of a watch with a filter ends with a [`SubjectFilterFingerprint`]. One without it continues with any filter.
+//! The token of a watch with a filter ends with a [`OperationFilterFingerprint`]. One without it continues with any filter.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ use raftlog_time::UnixMicros;
 
 use crate::committed::LogReadError;
 use crate::committed::{CommittedLog, LogClusterLineage};
-use crate::subjects::{SubjectFilter, SubjectFilterFingerprint};
+use crate::subjects::{OperationFilter, OperationFilterFingerprint};
 
 /// Begins a token with a running hash.
 const WITH_HASH: &str = "1.";
@@ -42,7 +42,7 @@ pub struct ParsedResumeToken {
     pub index: OperationIndex,
     proof: ResumeTokenFingerprint,
     /// The filter with which the log was read, if the token names one.
-    pub filter: Option<SubjectFilterFingerprint>,
+    pub filter: Option<OperationFilterFingerprint>,
 }
 
 /// The value that tells the operation of a token from another operation at the same index.
@@ -112,7 +112,7 @@ impl fmt::Display for ParsedResumeToken {
                 &[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]),
             );
         }
-        let filter = self.filter.iter().map(SubjectFilterFingerprint::as_bytes);
+        let filter = self.filter.iter().map(OperationFilterFingerprint::as_bytes);
         let mut parts = std::iter::once(&text[..]).chain(filter);
         parts.try_for_each(|part| f.write_str(str::from_utf8(part).expect("the text is ASCII")))
     }
@@ -167,14 +167,14 @@ impl ParsedResumeToken {
             },
             filter: match filter {
                 "" => None,
-                text => Some(SubjectFilterFingerprint::parse(text)?),
+                text => Some(OperationFilterFingerprint::parse(text)?),
             },
         })
     }
 
     /// Checks that a watch with this filter has had all its matches up to the token.
-    pub fn check_filter(&self, filter: Option<&SubjectFilter>) -> Result<(), LogReadError> {
-        let is_covered = |earlier: SubjectFilterFingerprint| filter.is_some_and(|it| earlier.covers(it));
+    pub fn check_filter(&self, filter: Option<&OperationFilter>) -> Result<(), LogReadError> {
+        let is_covered = |earlier: OperationFilterFingerprint| filter.is_some_and(|it| earlier.covers(it));
         if self.filter.is_none_or(is_covered) {
             Ok(())
         } else {

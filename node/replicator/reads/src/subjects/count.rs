@@ -4,12 +4,18 @@ use std::sync::Arc;
 
 use raftlog_model::ids::OperationIndex;
 
+use super::format::IndexFileReadError;
 use super::range::{SubjectMatchVisitor, is_log_faster};
+use super::searched_part::SearchedPart;
+use super::tag_search::search_tags;
 use super::{
-    GAP_OPERATIONS_MAX, IndexShutdownError, LogSearchDirection, LogSearchRange, SubjectFilter, SubjectIndex,
-    SubjectIndexGap, in_slot,
+    GAP_OPERATIONS_MAX, IndexShutdownError, LogSearchDirection, LogSearchRange, OperationFilter,
+    SubjectIndex, SubjectIndexGap, in_slot,
 };
 use crate::disk_wait::DiskWait;
+
+/// Alternatives of tags overlap, so a count collects their matches, up to this many at a time.
+const TAG_MATCHES_MAX: usize = 1 << 16;
 
 /// The result of a count, which may end before its range does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,29 +38,47 @@ impl SubjectIndex {
     /// Counts the matches in the part of the index at the start of a range of committed operations.
     pub(crate) async fn count(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         range: LogSearchRange,
     ) -> Result<SubjectMatchCountResult, IndexShutdownError> {
         self.0.loaded().await?;
         let shared = Arc::clone(&self.0);
         let filter = filter.clone();
-        let counter = |range| SubjectMatchCounter {
-            range,
-            examined: 0,
-            matches: Some(0),
-        };
-        let count = move || match shared.visit_part(filter.patterns(), range, DiskWait::Allowed, counter) {
-            Ok(SubjectMatchCounter { range, matches, .. }) => SubjectMatchCountResult {
-                reached: range.at(u64::MAX),
-                matches,
-            },
-            Err(SubjectIndexGap { reached }) => SubjectMatchCountResult {
+        let count = move || {
+            let counted = shared.in_part(range, DiskWait::Allowed, |part, range| {
+                count_in(part, &filter, range)
+            });
+            counted.unwrap_or_else(|SubjectIndexGap { reached }| SubjectMatchCountResult {
                 reached,
                 matches: None,
-            },
+            })
         };
         in_slot(&self.0.counts, count).await
     }
+}
+
+fn count_in(
+    part: SearchedPart<'_>,
+    filter: &OperationFilter,
+    range: LogSearchRange,
+) -> Result<SubjectMatchCountResult, IndexFileReadError> {
+    if filter.tags().is_some() {
+        let found = search_tags(part, filter, range, TAG_MATCHES_MAX)?;
+        return Ok(SubjectMatchCountResult {
+            reached: found.reached,
+            matches: found.indexes.map(|indexes| indexes.len() as u64),
+        });
+    }
+    let mut counter = SubjectMatchCounter {
+        range,
+        examined: 0,
+        matches: Some(0),
+    };
+    part.visit_subjects(filter.patterns(), &mut counter)?;
+    Ok(SubjectMatchCountResult {
+        reached: range.at(u64::MAX),
+        matches: counter.matches,
+    })
 }
 
 impl SubjectMatchVisitor for SubjectMatchCounter {

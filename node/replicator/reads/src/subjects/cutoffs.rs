@@ -8,13 +8,15 @@ use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use super::range::{LogSearchDirection, SubjectMatchVisitor};
 use super::schedule_keys::IndexedScheduleSetting;
+use super::tag_keys::IndexedTag;
 
-/// The index through which the operations of a subject have expired. The second key of a setting counts as its subject.
+/// The index through which the operations of a subject have expired. The second key of a setting or a tag counts as its subject.
 pub(super) fn cutoff_of(cutoffs: &ExpiryCutoffs, subject: &[u8]) -> OperationIndex {
     if cutoffs.is_empty() {
         return OperationIndex(0);
     }
     let subject = IndexedScheduleSetting::decode(subject).map_or(subject, |setting| setting.subject);
+    let subject = IndexedTag::decode(subject).map_or(subject, |tag| tag.subject);
     str::from_utf8(subject).map_or(OperationIndex(0), |subject| cutoffs.of_subject(subject))
 }
 

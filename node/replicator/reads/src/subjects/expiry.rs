@@ -9,10 +9,10 @@ use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use super::SubjectIndexInner;
 use super::cutoffs::{IndexedPrefixExtent, cutoff_of};
 use super::files::SubjectIndexFile;
-use super::filter::SubjectPattern;
 use super::format::IndexFileReadError;
 use super::range::{LogSearchDirection, SubjectMatchVisitor};
 use crate::disk_wait::DiskWait;
+use raftlog_model::attributes::SubjectPattern;
 
 /// A file is rewritten when all of its operations of a prefix have expired. From this size on, it is also rewritten when half of them
 /// have, because merges let a file span the whole age of a rule.

@@ -14,8 +14,8 @@ use super::cutoffs::{PrefixExtentCache, cutoff_of};
 use super::format::{
     IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
 };
-use super::schedule_keys::is_second_key;
 use super::table::SubjectMemtable;
+use super::tag_keys::filtered_text;
 use crate::disk_wait::DiskWait;
 
 /// The extension of a file that is being written.
@@ -107,14 +107,12 @@ impl SubjectIndexFile {
         let coverage = IndexFileCoverage { first, last };
         create(directory, coverage, table.bytes() as u64, |out| {
             let mut writer = IndexFileWriter::new(out, coverage, table.subjects());
-            for (subject, entry) in table.entries() {
-                writer.add(subject, entry.index, entry.time)?;
-            }
+            table.write_to(&mut writer)?;
             Ok(written(writer)?)
         })
     }
 
-    /// The number of its subjects, and about its length, without the expired operations.
+    /// The number of its subjects and tags, and about its length, without the expired operations.
     fn kept_size(&self, cutoffs: &ExpiryCutoffs) -> Result<(u64, u64), IndexFileReadError> {
         if !self.has_expired(cutoffs)? {
             return Ok((self.reader.subjects(), self.reader.bytes()));
@@ -128,8 +126,10 @@ impl SubjectIndexFile {
             all += 1;
             if index > cutoff_of(cutoffs, subject) {
                 kept += 1;
-                subjects += u64::from(subject != previous && !is_second_key(subject));
-                subject.clone_into(&mut previous);
+                if let Some(text) = filtered_text(subject).filter(|text| *text != previous) {
+                    subjects += 1;
+                    text.clone_into(&mut previous);
+                }
             }
             entries.advance()?;
         }

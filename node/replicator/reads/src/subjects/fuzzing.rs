@@ -6,7 +6,6 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 use raftlog_time::UnixMicros;
 
-use super::filter::SubjectPattern;
 use super::format::{
     IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
 };
@@ -14,6 +13,7 @@ use super::page::SubjectListPage;
 use super::range::{LogSearchDirection, LogSearchRange, NearestSubjectMatchCollector};
 use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate};
 use crate::disk_wait::DiskWait;
+use raftlog_model::attributes::SubjectPattern;
 
 /// A file whose checksums count as correct.
 struct ChecksumSkippingIndexFile<'a>(&'a [u8]);
@@ -63,6 +63,8 @@ fn read(bytes: &[u8]) -> Result<usize, IndexFileReadError> {
             let found = nearest.into_result().indexes.unwrap_or_default();
             assert!(found.iter().all(|index| (first..=last.index).contains(index)));
         }
+        let reached = reader.tag_block(b"type:a", range, DiskWait::Allowed, |_, _| {})?;
+        assert!((first..=last.index).contains(&reached));
     }
     let mut page = SubjectListPage::new("o", "orders/00001", 3, first..=last.index);
     reader.list(&mut page)?;

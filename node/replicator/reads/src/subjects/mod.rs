@@ -1,4 +1,4 @@
-//! The index of subjects: which committed operations have a subject, or a subject with a prefix, and which subjects there are.
+//! The index of subjects: which committed operations have a subject, a subject with a prefix, or tags, and which subjects there are.
 //!
 //! It is a log-structured merge tree. New operations go into a table in memory. A full table becomes an immutable
 //! file (`format`) that is sorted by subject, and consecutive files are merged, so that their number grows with the logarithm of the
@@ -11,14 +11,13 @@
 //! as such, and never as the absence of a subject. Reads then go through the log itself, lookups and lists wait, and `maintenance` fills
 //! the gap.
 //!
-//! The index does nothing until there is a file, an operation with a subject, or a search.
+//! The index does nothing until there is a file, an operation with a subject or a tag, or a search.
 
 mod count;
 mod cutoffs;
 mod due;
 mod expiry;
 mod files;
-mod filter;
 mod fingerprint;
 mod format;
 #[cfg(feature = "fuzzing")]
@@ -31,8 +30,12 @@ mod parts;
 mod range;
 mod schedule_keys;
 mod search_many;
+mod searched_part;
 mod subscriptions;
 mod table;
+mod tag_keys;
+mod tag_search;
+mod tag_table;
 #[cfg(test)]
 mod tests;
 
@@ -53,19 +56,18 @@ use tracing::warn;
 
 use crate::committed::CommittedLog;
 use crate::disk_wait::DiskWait;
-use expiry::KeptMatchVisitor;
 use files::SubjectIndexFile;
-use filter::SubjectPattern;
 use format::{IndexFileReadError, ResidentBudget};
 use parts::{SubjectIndexSegment, SubjectIndexSegmentLocation, SubjectIndexSegments};
-use range::{NearestSubjectMatchCollector, SubjectMatchVisitor};
+use range::NearestSubjectMatchCollector;
+use searched_part::{SearchedPart, SearchedPartSource};
 use subscriptions::SubjectSubscriptions;
 
 pub use due::DueScheduleKeyPage;
-pub use filter::{InvalidSubjectFilter, SubjectFilter};
-pub use fingerprint::SubjectFilterFingerprint;
+pub use fingerprint::OperationFilterFingerprint;
 pub use offline::oldest_pending_schedule;
 pub(crate) use page::{LatestSubjectOperation, SubjectListPage};
+pub use raftlog_model::attributes::{InvalidOperationFilter, OperationFilter};
 pub(crate) use range::{IndexSearchResult, LogSearchDirection, LogSearchRange};
 pub(crate) use search_many::SubjectSearch;
 pub(crate) use subscriptions::{SubjectSubscriptionHandle, SubscriptionMatchHint};
@@ -226,7 +228,7 @@ impl SubjectIndex {
     /// Finds up to `count` matches at the start of a range of committed operations. It may include dropped operations.
     pub(crate) async fn search(
         &self,
-        filter: &SubjectFilter,
+        filter: &OperationFilter,
         range: LogSearchRange,
         count: usize,
     ) -> Result<IndexSearchResult, IndexShutdownError> {
@@ -234,7 +236,7 @@ impl SubjectIndex {
         let shared = Arc::clone(&self.0);
         let filter = filter.clone();
         in_slot(&self.0.searches, move || {
-            shared.search(filter.patterns(), range, count, DiskWait::Allowed)
+            shared.search(&filter, range, count, DiskWait::Allowed)
         })
         .await
     }
@@ -248,7 +250,7 @@ impl SubjectIndex {
     ) -> Result<SubjectLookupResult, SubjectLookupError> {
         let patterns = subjects.iter();
         let patterns: Arc<[_]> = patterns
-            .map(|(subject, since)| (SubjectPattern::subject(subject), *since))
+            .map(|(subject, since)| (OperationFilter::of_subject(subject), *since))
             .collect();
         let count = patterns.len() as u64;
         self.0.metrics.lookups.inc_by(count);
@@ -304,7 +306,7 @@ impl SubjectIndex {
     }
 
     /// Subscribes to the matches among the operations that are indexed from now on.
-    pub(crate) fn subscribe(&self, filter: SubjectFilter) -> SubjectSubscriptionHandle {
+    pub(crate) fn subscribe(&self, filter: &OperationFilter) -> SubjectSubscriptionHandle {
         self.0.needed.cancel();
         self.0.subscriptions.subscribe(filter)
     }
@@ -325,23 +327,23 @@ impl SubjectIndexInner {
     /// `None` if a response depends on a gap.
     fn look_up(
         &self,
-        patterns: &[(SubjectPattern, OperationIndex)],
+        patterns: &[(OperationFilter, OperationIndex)],
         wait: DiskWait,
     ) -> Option<SubjectLookupResult> {
         let through = *self.indexed.borrow();
         let dropped = self.dropped();
         let cutoffs = self.cutoffs();
-        let last_of = |(pattern, since): &(SubjectPattern, OperationIndex)| {
+        let last_of = |(filter, since): &(OperationFilter, OperationIndex)| {
             let first = dropped
                 .max(*since)
-                .max(cutoffs::cutoff_of(&cutoffs, &pattern.text))
+                .max(filter.lowest_cutoff(&cutoffs))
                 .checked_add(1);
             let Some(range) =
                 first.and_then(|first| LogSearchRange::new(first, through, LogSearchDirection::Backward))
             else {
                 return Some(None);
             };
-            let found = self.search(std::slice::from_ref(pattern), range, 1, wait);
+            let found = self.search(filter, range, 1, wait);
             let last = found.indexes?.pop();
             (last.is_some() || found.reached == range.first).then_some(last)
         };
@@ -352,97 +354,100 @@ impl SubjectIndexInner {
         })
     }
 
-    /// Searches one part after another, until it has `count` matches, the range ends, or it meets a gap. A file that it may not wait for
-    /// counts as a gap.
+    /// Searches one part after another, until it has `count` matches, the range ends, it meets a gap, or the search of a part ends early. A
+    /// file that it may not wait for counts as a gap.
     fn search(
         &self,
-        patterns: &[SubjectPattern],
+        filter: &OperationFilter,
         range: LogSearchRange,
         count: usize,
         wait: DiskWait,
     ) -> IndexSearchResult {
-        let mut all = self.search_part(patterns, range, count, wait);
-        while let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
+        let (mut all, mut is_whole) = self.search_part(filter, range, count, wait);
+        while is_whole
+            && let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
             && let Some(rest) = range.beyond(all.reached)
-            && let IndexSearchResult {
-                reached,
-                indexes: Some(more),
-            } = self.search_part(patterns, rest, count - indexes.len(), wait)
+            && let (found, is_next_whole) = self.search_part(filter, rest, count - indexes.len(), wait)
+            && let Some(more) = found.indexes
         {
             indexes.extend(more);
-            all.reached = reached;
+            all.reached = found.reached;
+            is_whole = is_next_whole;
         }
         all
     }
 
-    /// Searches the part at the start of the range.
+    /// Searches the part at the start of the range. Also returns whether the result reaches the end of that part, or of the range.
     fn search_part(
         &self,
-        patterns: &[SubjectPattern],
+        filter: &OperationFilter,
         range: LogSearchRange,
         count: usize,
         wait: DiskWait,
-    ) -> IndexSearchResult {
-        match self.visit_part(patterns, range, wait, |part| {
-            NearestSubjectMatchCollector::new(part, count)
-        }) {
-            Ok(nearest) => nearest.into_result(),
-            Err(SubjectIndexGap { reached }) => IndexSearchResult {
-                reached,
-                indexes: None,
-            },
-        }
+    ) -> (IndexSearchResult, bool) {
+        let searched = self.in_part(range, wait, |part, range| {
+            let found = if filter.tags().is_some() {
+                tag_search::search_tags(part, filter, range, count)?
+            } else {
+                let mut nearest = NearestSubjectMatchCollector::new(range, count);
+                part.visit_subjects(filter.patterns(), &mut nearest)?;
+                nearest.into_result()
+            };
+            let is_whole = range.beyond(found.reached).is_none();
+            Ok((found, is_whole))
+        });
+        searched.unwrap_or_else(|SubjectIndexGap { reached }| {
+            let indexes = None;
+            (IndexSearchResult { reached, indexes }, false)
+        })
     }
 
-    /// Offers the matches of the part at the start of the range to a visitor, which is made for the range within that part.
-    fn visit_part<V: SubjectMatchVisitor>(
+    /// Runs a search on the part at the start of the range, with the range within that part.
+    fn in_part<T>(
         &self,
-        patterns: &[SubjectPattern],
         range: LogSearchRange,
         wait: DiskWait,
-        visitor: impl Fn(LogSearchRange) -> V,
-    ) -> Result<V, SubjectIndexGap> {
-        let cutoffs = self.cutoffs();
+        search: impl FnOnce(SearchedPart<'_>, LogSearchRange) -> Result<T, IndexFileReadError>,
+    ) -> Result<T, SubjectIndexGap> {
+        let cutoffs = &self.cutoffs();
         let within = |first, last| range.within(first, last).expect("the part is in the range");
-        let in_table = |table: &table::SubjectMemtable| {
-            let mut visitor = visitor(within(table.first, table.last.index));
-            for pattern in patterns {
-                table.search(
-                    pattern,
-                    &mut KeptMatchVisitor::new(&mut visitor, pattern, &cutoffs),
-                );
-            }
-            Ok(visitor)
+        let run = |source: SearchedPartSource<'_>, first, last| {
+            search(
+                SearchedPart {
+                    source,
+                    cutoffs,
+                    wait,
+                },
+                within(first, last),
+            )
         };
         let gap = |first, last| SubjectIndexGap {
             reached: within(first, last).at(GAP_OPERATIONS_MAX - 1),
         };
-        let part = match self.parts().locate(range.at(0)) {
-            SubjectIndexSegmentLocation::Head(table) => return in_table(table),
+        let parts = self.parts();
+        let part = match parts.locate(range.at(0)) {
+            SubjectIndexSegmentLocation::Head(table) => {
+                let found = run(SearchedPartSource::Table(table), table.first, table.last.index);
+                return found.map_err(|_| gap(table.first, table.last.index));
+            }
             SubjectIndexSegmentLocation::Gap(first, last) => return Err(gap(first, last)),
             SubjectIndexSegmentLocation::Sealed(part) => part,
         };
-        let file = match &part {
-            SubjectIndexSegment::Table(table) => return in_table(table),
-            SubjectIndexSegment::File(file) => file,
-        };
-        file.reader.use_budget(&self.resident);
-        let mut visitor = visitor(within(part.first(), part.last()));
-        match patterns.iter().try_for_each(|pattern| {
-            file.reader.search(
-                pattern,
-                &mut KeptMatchVisitor::new(&mut visitor, pattern, &cutoffs),
-                wait,
-            )
-        }) {
-            Ok(()) => Ok(visitor),
-            // A search that may wait removes the file if it is damaged.
-            Err(_) if wait == DiskWait::Forbidden => Err(gap(part.first(), part.last())),
-            Err(damaged) => {
-                self.remove_damaged(file, &damaged);
-                Err(gap(part.first(), part.last()))
+        drop(parts);
+        let source = match &part {
+            SubjectIndexSegment::Table(table) => SearchedPartSource::Table(table),
+            SubjectIndexSegment::File(file) => {
+                file.reader.use_budget(&self.resident);
+                SearchedPartSource::File(&file.reader)
             }
-        }
+        };
+        run(source, part.first(), part.last()).map_err(|damaged| {
+            // A search that may wait removes the file if it is damaged.
+            if let (SubjectIndexSegment::File(file), DiskWait::Allowed) = (&part, wait) {
+                self.remove_damaged(file, &damaged);
+            }
+            gap(part.first(), part.last())
+        })
     }
 
     /// Leaves a gap in place of a file.

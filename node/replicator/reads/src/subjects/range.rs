@@ -75,7 +75,26 @@ impl LogSearchRange {
         }
     }
 
-    fn distance(self, index: OperationIndex) -> u64 {
+    /// The part from a distance on, which is within the range.
+    pub(super) fn starting_at(self, distance: u64) -> Self {
+        self.between(distance, u64::MAX)
+    }
+
+    /// The part up to a distance, which is included.
+    pub(super) fn up_to(self, distance: u64) -> Self {
+        self.between(0, distance)
+    }
+
+    fn between(self, near: u64, far: u64) -> Self {
+        let [near, far] = [near, far].map(|distance| self.at(distance));
+        Self {
+            first: near.min(far),
+            last: near.max(far),
+            ..self
+        }
+    }
+
+    pub(super) fn distance(self, index: OperationIndex) -> u64 {
         index.0.abs_diff(self.at(0).0)
     }
 }
@@ -108,6 +127,7 @@ pub(super) struct NearestSubjectMatchCollector {
     /// From the start of the range; at most `count`.
     distances: BinaryHeap<u64>,
     examined: u64,
+    examined_max: u64,
     is_abandoned: bool,
 }
 
@@ -119,8 +139,15 @@ impl NearestSubjectMatchCollector {
             count,
             distances: BinaryHeap::new(),
             examined: 0,
+            examined_max: u64::MAX,
             is_abandoned: false,
         }
+    }
+
+    /// Lets it abandon the search after a look at this many matches, even if the log would be slower.
+    pub(super) fn examining_at_most(mut self, matches: u64) -> Self {
+        self.examined_max = matches;
+        self
     }
 
     pub(super) fn into_result(self) -> IndexSearchResult {
@@ -156,7 +183,7 @@ impl SubjectMatchVisitor for NearestSubjectMatchCollector {
         if part.is_none_or(|part| range.distance(part.at(0)) > reach) {
             return false;
         }
-        self.is_abandoned |= is_log_faster(self.examined, reach);
+        self.is_abandoned |= self.examined > self.examined_max || is_log_faster(self.examined, reach);
         !self.is_abandoned
     }
 

@@ -1,5 +1,5 @@
 //! The second keys, under which the index lists the settings and cursors of schedules. They begin with a byte that UTF-8 lacks, so they
-//! follow all subjects in a file. Their numbers are big-endian, so they sort as bytes.
+//! follow all subjects in a file, and also the [keys of tags](super::tag_keys). Their numbers are big-endian, so they sort as bytes.
 //!
 //! | key | content |
 //! | --- | --- |
@@ -12,16 +12,20 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_time::UnixMicros;
 
+use super::tag_keys;
+
 const FIRST_BYTE: u8 = 0xff;
 const CURSOR_TAG: &[u8] = &[FIRST_BYTE, 0];
 pub(super) const SETTING_TAG: &[u8] = &[FIRST_BYTE, 1];
 /// The length of the key of a setting, without its subject.
 const SETTING_BYTES: usize = SETTING_TAG.len() + 2 * size_of::<u64>() + size_of::<u32>();
 /// No subject or second key is longer.
-pub(super) const KEY_BYTES_MAX: usize = SETTING_BYTES + SUBJECT_BYTES_MAX;
+pub(super) const KEY_BYTES_MAX: usize = tag_keys::KEY_BYTES_MAX;
+const _: () =
+    assert!(SETTING_BYTES + SUBJECT_BYTES_MAX <= KEY_BYTES_MAX && tag_keys::FIRST_BYTE < FIRST_BYTE);
 
 pub(super) fn is_second_key(key: &[u8]) -> bool {
-    key.first() == Some(&FIRST_BYTE)
+    key.first().is_some_and(|first| *first >= tag_keys::FIRST_BYTE)
 }
 
 /// The content of the second key of a setting.

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use raftlog_model::attributes::TagFilter;
 use raftlog_model::ids::OperationIndex;
 use tokio::time::timeout;
 
-use super::{LogSearchRange, SUBJECTS_IN_PLACE_MAX, SubjectFilter, SubjectIndex, SubjectIndexInner, in_slot};
+use super::{
+    LogSearchRange, OperationFilter, SUBJECTS_IN_PLACE_MAX, SubjectIndex, SubjectIndexInner, in_slot,
+};
 use crate::disk_wait::DiskWait;
 
 /// The index follows each commit within a moment. If it takes longer than this, it is catching up, and a read of the log is quicker.
@@ -19,10 +22,23 @@ const SEARCHES_PER_THREAD: usize = 4;
 /// A search for up to `count` matches at the start of a range of committed operations.
 #[derive(Debug, Clone)]
 pub(crate) struct SubjectSearch {
-    pub(crate) filter: SubjectFilter,
+    pub(crate) filter: OperationFilter,
     /// `None` if the range is empty.
     pub(crate) range: Option<LogSearchRange>,
     pub(crate) count: usize,
+}
+
+impl SubjectSearch {
+    /// The number of subjects or tags that it looks for.
+    fn keys(&self) -> usize {
+        let of_tags = |tags: &TagFilter| tags.alternatives().map(|it| it.keys().count()).sum();
+        self.filter.tags().map_or(self.filter.patterns().len(), of_tags)
+    }
+
+    /// A search for a prefix may go through a whole file.
+    fn is_bounded(&self) -> bool {
+        self.filter.tags().is_some() || self.filter.patterns().iter().all(|pattern| !pattern.is_prefix)
+    }
 }
 
 impl SubjectIndex {
@@ -36,9 +52,9 @@ impl SubjectIndex {
 
     /// The matches of each search in ascending order, or `None` if the index alone cannot tell them.
     pub(crate) async fn search_many(&self, searches: &[SubjectSearch]) -> Vec<Option<Vec<OperationIndex>>> {
-        let subjects: usize = searches.iter().map(|search| search.filter.patterns().len()).sum();
-        let in_place = |search| {
-            let is_cheap = subjects <= SUBJECTS_IN_PLACE_MAX;
+        let subjects: usize = searches.iter().map(SubjectSearch::keys).sum();
+        let in_place = |search: &SubjectSearch| {
+            let is_cheap = subjects <= SUBJECTS_IN_PLACE_MAX && search.is_bounded();
             is_cheap.then(|| self.0.search_whole(search, DiskWait::Forbidden))?
         };
         let mut matches: Vec<_> = searches.iter().map(in_place).collect();
@@ -69,7 +85,7 @@ impl SubjectIndexInner {
         let Some(range) = search.range else {
             return Some(Vec::new());
         };
-        let found = self.search(search.filter.patterns(), range, search.count, wait);
+        let found = self.search(&search.filter, range, search.count, wait);
         let mut indexes = found.indexes?;
         indexes.sort_unstable();
         let is_complete = indexes.len() == search.count || range.beyond(found.reached).is_none();

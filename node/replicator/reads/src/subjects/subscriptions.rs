@@ -8,7 +8,7 @@ use raftlog_replicate_log::LogOperation;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::filter::SubjectFilter;
+use raftlog_model::attributes::{OperationFilter, Tags};
 
 /// Clones share the subscriptions.
 #[derive(Debug, Clone)]
@@ -22,10 +22,55 @@ struct SubscriberRegistry {
     committed_at: Option<Instant>,
     last_id: u64,
     subscribers: HashMap<u64, SubjectSubscriber>,
-    /// The IDs of the subscribers of each subject, and of each prefix.
-    by_text: [HashMap<Arc<[u8]>, BTreeSet<u64>>; 2],
+    /// By [`SubscribedKind`], the IDs of the subscribers of each text.
+    by_text: [HashMap<Arc<[u8]>, BTreeSet<u64>>; 3],
     /// The number of subscribed prefixes of each length.
     prefix_lengths: BTreeMap<usize, usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum SubscribedKind {
+    Subject,
+    Prefix,
+    Tag,
+}
+
+/// Every match of a subscription has one of its texts.
+type SubscribedText = (SubscribedKind, Arc<[u8]>);
+
+impl SubscriberRegistry {
+    /// A filter with tags has a choice: its subjects, or any one tag of each alternative. It takes the texts with the fewest subscribers,
+    /// because a text that many share, such as a type, is likely to be frequent.
+    fn texts_for(&self, filter: &OperationFilter) -> Vec<SubscribedText> {
+        let kind = |is_prefix| {
+            if is_prefix {
+                SubscribedKind::Prefix
+            } else {
+                SubscribedKind::Subject
+            }
+        };
+        let patterns = filter.patterns().iter();
+        let of_subjects: Vec<_> = patterns
+            .map(|it| (kind(it.is_prefix), Arc::clone(&it.text)))
+            .collect();
+        let Some(tags) = filter.tags() else {
+            return of_subjects;
+        };
+        let subscribers =
+            |(kind, text): &SubscribedText| self.by_text[*kind as usize].get(text).map_or(0, BTreeSet::len);
+        let least_shared = |tags: Tags<'_>| {
+            tags.keys()
+                .map(|tag| (SubscribedKind::Tag, tag.into()))
+                .min_by_key(subscribers)
+        };
+        let of_tags: Vec<_> = tags.alternatives().filter_map(least_shared).collect();
+        let shared = |texts: &[SubscribedText]| texts.iter().map(subscribers).sum::<usize>();
+        if filter.names_subjects() && shared(&of_subjects) <= shared(&of_tags) {
+            of_subjects
+        } else {
+            of_tags
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -57,7 +102,7 @@ pub(crate) enum SubscriptionMatchHint {
 pub(crate) struct SubjectSubscriptionHandle {
     all: SubjectSubscriptions,
     id: u64,
-    filter: SubjectFilter,
+    texts: Vec<SubscribedText>,
     wake: Arc<Notify>,
 }
 
@@ -69,7 +114,7 @@ impl SubjectSubscriptions {
         })))
     }
 
-    pub(super) fn subscribe(&self, filter: SubjectFilter) -> SubjectSubscriptionHandle {
+    pub(super) fn subscribe(&self, filter: &OperationFilter) -> SubjectSubscriptionHandle {
         let mut registry = self.registry();
         registry.last_id += 1;
         let id = registry.last_id;
@@ -80,22 +125,23 @@ impl SubjectSubscriptions {
             wake: Arc::clone(&wake),
         };
         registry.subscribers.insert(id, subscriber);
-        for pattern in filter.patterns() {
-            let ids = registry.by_text[usize::from(pattern.is_prefix)].entry(Arc::clone(&pattern.text));
+        let texts = registry.texts_for(filter);
+        for (kind, text) in &texts {
+            let ids = registry.by_text[*kind as usize].entry(Arc::clone(text));
             ids.or_default().insert(id);
-            if pattern.is_prefix {
-                *registry.prefix_lengths.entry(pattern.text.len()).or_default() += 1;
+            if *kind == SubscribedKind::Prefix {
+                *registry.prefix_lengths.entry(text.len()).or_default() += 1;
             }
         }
         SubjectSubscriptionHandle {
             all: self.clone(),
             id,
-            filter,
+            texts,
             wake,
         }
     }
 
-    /// Takes the next operations. Those that it skips must have no subject.
+    /// Takes the next operations. Those that it skips must have neither a subject nor a tag.
     pub(super) fn committed(&self, operations: &[LogOperation]) {
         let registry = &mut *self.registry();
         registry.through = operations.last().map_or(registry.through, |last| last.index);
@@ -109,9 +155,11 @@ impl SubjectSubscriptions {
             let subject = operation.subject().as_bytes();
             let index = operation.index;
             let prefixes = registry.prefix_lengths.keys();
-            let prefixes = prefixes.map_while(|length| Some((1, subject.get(..*length)?)));
-            for (kind, text) in prefixes.chain([(0, subject)]) {
-                if let Some(ids) = registry.by_text[kind].get(text) {
+            let prefixes =
+                prefixes.map_while(|length| Some((SubscribedKind::Prefix, subject.get(..*length)?)));
+            let tags = operation.tags().keys().map(|tag| (SubscribedKind::Tag, tag));
+            for (kind, text) in prefixes.chain([(SubscribedKind::Subject, subject)]).chain(tags) {
+                if let Some(ids) = registry.by_text[kind as usize].get(text) {
                     let hit = *hit_of.entry((kind, text)).or_insert_with(|| {
                         hits.push((ids, index, index));
                         hits.len() - 1
@@ -185,20 +233,20 @@ impl Drop for SubjectSubscriptionHandle {
     fn drop(&mut self) {
         let mut registry = self.all.registry();
         registry.subscribers.remove(&self.id);
-        for pattern in self.filter.patterns() {
-            let by_text = &mut registry.by_text[usize::from(pattern.is_prefix)];
+        for (kind, text) in &self.texts {
+            let by_text = &mut registry.by_text[*kind as usize];
             if by_text
-                .get_mut(&pattern.text)
+                .get_mut(text)
                 .is_some_and(|ids| ids.remove(&self.id) && ids.is_empty())
             {
-                by_text.remove(&pattern.text);
+                by_text.remove(text);
             }
-            if pattern.is_prefix
-                && let Some(count) = registry.prefix_lengths.get_mut(&pattern.text.len())
+            if *kind == SubscribedKind::Prefix
+                && let Some(count) = registry.prefix_lengths.get_mut(&text.len())
             {
                 *count -= 1;
                 if *count == 0 {
-                    registry.prefix_lengths.remove(&pattern.text.len());
+                    registry.prefix_lengths.remove(&text.len());
                 }
             }
         }

@@ -1,7 +1,8 @@
-//! The subjects of consecutive operations, in memory. A full table is written to a file. If too many already wait for that, it is
+//! The subjects and tags of consecutive operations, in memory. A full table is written to a file. If too many already wait for that, it is
 //! discarded, and the gap is filled from the log later.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::ops::{Bound, ControlFlow};
 
 use raftlog_model::ids::OperationIndex;
@@ -9,11 +10,12 @@ use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
-use super::filter::SubjectPattern;
-use super::format::BloomFilter;
+use super::format::{BloomFilter, IndexFileWriter};
 use super::page::{LatestSubjectOperation, SubjectListPage};
 use super::range::SubjectMatchVisitor;
 use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate, encode_cursor};
+use super::tag_table::TagMemtable;
+use raftlog_model::attributes::SubjectPattern;
 
 /// The memory for a subject, without its text.
 const SUBJECT_BYTES: usize = 136;
@@ -54,6 +56,7 @@ pub(super) struct SubjectMemtable {
     subjects: BTreeMap<Box<[u8]>, SubjectPostingList>,
     /// Most searches are for a subject that a table lacks. This answers them without a walk through `subjects`.
     filter: Option<BloomFilter>,
+    pub(super) tags: TagMemtable,
     /// The second keys of the settings of schedules.
     settings: BTreeMap<Box<[u8]>, OperationIndex>,
     /// The second key of the last operation with a cursor. It is below those of settings.
@@ -86,6 +89,7 @@ impl SubjectMemtable {
             last,
             subjects: BTreeMap::new(),
             filter: None,
+            tags: TagMemtable::default(),
             settings: BTreeMap::new(),
             cursor: None,
             bytes: 0,
@@ -93,7 +97,7 @@ impl SubjectMemtable {
         }
     }
 
-    /// Adds a later operation. Those that it skips must have no subject.
+    /// Adds a later operation. Those that it skips must have neither a subject nor a tag.
     pub(super) fn add(&mut self, operation: &LogOperation) {
         assert!(operation.index > self.last.index, "operations are added in order");
         let skipped = operation
@@ -104,6 +108,10 @@ impl SubjectMemtable {
         self.log_bytes = self.log_bytes.saturating_add(log_bytes);
         self.last = operation.position();
         let subject = operation.subject().as_bytes();
+        let tags = operation.tags();
+        if !tags.is_empty() {
+            self.bytes += self.tags.add(operation.index, subject, tags);
+        }
         let Some(attributes) = operation.attributes.as_ref().filter(|_| !subject.is_empty()) else {
             return;
         };
@@ -188,22 +196,31 @@ impl SubjectMemtable {
         self.bytes
     }
 
+    /// Whether it has a subject or a tag.
     pub(super) fn has_subjects(&self) -> bool {
-        !self.subjects.is_empty()
+        self.subjects() > 0
     }
 
-    /// The number of different subjects.
+    /// The number of different subjects and tags.
     pub(super) fn subjects(&self) -> u64 {
-        self.subjects.len() as u64
+        (self.subjects.len() + self.tags.len()) as u64
     }
 
-    /// The operations, in the order of their subjects and indexes, and then the second keys. Only the last of each subject has its time.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&[u8], LatestSubjectOperation)> {
-        let subjects = self.subjects.iter().flat_map(|(subject, operations)| {
-            (0..operations.indexes.len()).map(move |position| (&**subject, operations.at(position)))
-        });
-        let second_keys = self.second_keys_from(&[]);
-        subjects.chain(second_keys.map(|(key, index)| (key, LatestSubjectOperation { index, time: None })))
+    /// Adds its keys to a file. Only the last operation of each subject has its time.
+    pub(super) fn write_to(&self, writer: &mut IndexFileWriter<impl Write>) -> io::Result<()> {
+        for (subject, operations) in &self.subjects {
+            for position in 0..operations.indexes.len() {
+                let entry = operations.at(position);
+                writer.add(subject, entry.index, entry.time)?;
+            }
+        }
+        let mut key = Vec::new();
+        for entry in self.tags.entries() {
+            entry.encode(&mut key);
+            writer.add(&key, entry.index, None)?;
+        }
+        self.second_keys_from(&[])
+            .try_for_each(|(key, index)| writer.add(key, index, None))
     }
 
     pub(super) fn list(&self, page: &mut SubjectListPage) {

@@ -17,7 +17,7 @@ use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::{HistoryAnswer, LoggedOperation};
 use raftlog_reads::committed::LogReadError;
 use raftlog_reads::reader::{OperationReader, ReadCursor, ReadCursorSink, to_logged_operation};
-use raftlog_reads::subjects::SubjectFilter;
+use raftlog_reads::subjects::OperationFilter;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::ERASE_SUBJECT;
 use raftlog_replicate_log::history_requests::{
@@ -522,7 +522,7 @@ impl ConsumerHistoryReader {
             (None, SubjectSelection::Subject(_)) => None,
             // An empty filter selects everything but the reserved subjects.
             (None, SubjectSelection::Filter(_)) => {
-                SubjectFilter::new(&[], &["$".into()]).expect("a valid prefix")
+                OperationFilter::new(&[], &["$".into()]).expect("a valid prefix")
             }
         };
         let (matches, through) = self
@@ -538,13 +538,13 @@ impl ConsumerHistoryReader {
 }
 
 /// The filter for the subject index. It is `None` if operations without a subject are selected, so that the whole log has to be read.
-pub(super) fn filter_of(selection: &SubjectSelection) -> Result<Option<SubjectFilter>, LogQueryError> {
+pub(super) fn filter_of(selection: &SubjectSelection) -> Result<Option<OperationFilter>, LogQueryError> {
     let filter = match selection {
         SubjectSelection::Filter(filter) => {
-            SubjectFilter::with_named_schedules_only(&filter.subjects, &filter.prefixes)
+            OperationFilter::with_named_schedules_only(&filter.subjects, &filter.prefixes)
         }
         SubjectSelection::Subject(subject) if subject.is_empty() => Ok(None),
-        SubjectSelection::Subject(subject) => SubjectFilter::new(&[subject.to_string()], &[]),
+        SubjectSelection::Subject(subject) => OperationFilter::new(&[subject.to_string()], &[]),
     };
     filter.map_err(|_| LogQueryError::Failed)
 }

@@ -3,13 +3,13 @@
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ReadRequest, WatchRequest};
 use raftlog_reads::reader::{ExpiredReadPolicy, ReportedExpiry};
-use raftlog_reads::subjects::SubjectFilter;
+use raftlog_reads::subjects::OperationFilter;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tonic::Status;
 
 use super::wire;
 
-pub(super) fn policy_of_read(read: &ReadRequest, filter: Option<&SubjectFilter>) -> ExpiredReadPolicy {
+pub(super) fn policy_of_read(read: &ReadRequest, filter: Option<&OperationFilter>) -> ExpiredReadPolicy {
     let is_from_beginning = read.from_index <= 1 && read.since_micros == 0 && read.expired_through.is_none();
     if read.skip_expired {
         ExpiredReadPolicy::SkipAll
@@ -22,7 +22,7 @@ pub(super) fn policy_of_read(read: &ReadRequest, filter: Option<&SubjectFilter>)
 
 pub(super) fn policy_of_watch(
     watch: &WatchRequest,
-    filter: Option<&SubjectFilter>,
+    filter: Option<&OperationFilter>,
 ) -> Result<ExpiredReadPolicy, Status> {
     if watch.with_holes && filter.is_some() {
         return Err(wire::invalid("give with_holes or a filter, not both"));

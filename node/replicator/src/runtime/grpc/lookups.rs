@@ -1,12 +1,12 @@
-//! Serves the leader's lookups of the last operations of subjects, which it needs to decide conditions.
+//! Serves the leader's lookups of the last operations of subjects and the first matches of filters, which it needs to decide conditions.
 
 use raftlog_model::attributes::ERASE_SUBJECT;
 use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_proto::error::status;
-use raftlog_proto::v1::{LookUpSubjectsRequest, LookUpSubjectsResponse};
+use raftlog_proto::v1::{Condition, LookUpSubjectsRequest, LookUpSubjectsResponse, SearchedFilter};
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, reason};
 use raftlog_reads::committed::CommittedLog as _;
-use raftlog_reads::subjects::SubjectLookupError;
+use raftlog_reads::subjects::{OperationFilter, SubjectLookupError};
 use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use tonic::{Code, Status};
 
@@ -19,7 +19,7 @@ pub(super) async fn serve(
     shared: &ReplicatorGrpcState,
 ) -> Result<LookUpSubjectsResponse, Status> {
     let handle = &shared.handle;
-    if request.conditions.len() > LOOKED_UP_SUBJECTS_MAX {
+    if request.conditions.len() + request.filters.len() > LOOKED_UP_SUBJECTS_MAX {
         return Err(wire::invalid(&format!(
             "give at most {LOOKED_UP_SUBJECTS_MAX} conditions"
         )));
@@ -65,11 +65,41 @@ pub(super) async fn serve(
         last_indexes.push(last.unwrap_or_default().0);
     }
     Ok(LookUpSubjectsResponse {
+        filters: search_filters(&request.filters, found.through, shared).await?,
         last_indexes,
         first_index: found.first.0,
         searched_through: found.through.0,
         expired_through: cutoffs_of(&subjects, handle),
     })
+}
+
+async fn search_filters(
+    conditions: &[Condition],
+    through: OperationIndex,
+    shared: &ReplicatorGrpcState,
+) -> Result<Vec<SearchedFilter>, Status> {
+    let mut filters = Vec::new();
+    for condition in conditions {
+        let filter = OperationFilter::of_request(&condition.subjects, &condition.prefixes, &condition.tags);
+        let filter = filter
+            .ok()
+            .flatten()
+            .ok_or_else(|| wire::invalid("a filter is empty or invalid"))?;
+        filters.push((filter, OperationIndex(condition.unchanged_since)));
+    }
+    let found = shared.reader.find_first_matches(&filters, through).await;
+    // As in `cutoffs_of`.
+    let cutoffs = shared.handle.cutoffs().borrow().clone();
+    let searched = filters
+        .iter()
+        .zip(found)
+        .map(|((filter, _), found)| SearchedFilter {
+            searched_through: found.searched_through.0,
+            match_subject: found.match_subject,
+            first_index: found.first.0,
+            expired_through: filter.highest_cutoff(&cutoffs).0,
+        });
+    Ok(searched.collect())
 }
 
 /// Whether a condition may be that of a handler which sets the next run. If its own run was erased, the last erasure counts as a change.

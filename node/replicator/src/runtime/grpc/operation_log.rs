@@ -11,7 +11,8 @@
 //!   If the range ends beyond the commit index, the existing part is returned. If it begins more than one
 //!   beyond the commit index, the call fails with `OUT_OF_RANGE`.
 //! * `ReadMany` serves several [loads](super::loads) with one slot and one read index. `Read` also tries a load before it opens a cursor.
-//! * With `since_micros`, both begin at the index of that time, and confirm it in every message. `ListSubjects` is linearizable as `Read` is.
+//! * With `since_micros`, both begin at the index of that time, and confirm it in every message. With `until_micros`, they end before
+//!   the index of that time. `ListSubjects` is linearizable as `Read` is.
 //!
 //! In all calls, compacted operations are `OUT_OF_RANGE`, and the error's metadata has the first index in
 //! the log. This includes index 1, and index 0, which means 1: a client that requests the beginning does not
@@ -30,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
-use raftlog_model::attributes::check_subject;
+use raftlog_model::attributes::{TagFilter, check_subject};
 use raftlog_model::ids::OperationIndex;
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::listener::CallerConnection;
@@ -50,7 +51,7 @@ use raftlog_reads::reader::{
     ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ParsedResumeToken, ReadCursor,
     ReadLane, SubjectReadLimit, SubjectReadRequest,
 };
-use raftlog_reads::subjects::{SubjectFilter, SubjectFilterFingerprint};
+use raftlog_reads::subjects::{OperationFilter, OperationFilterFingerprint};
 use raftlog_replicate_log::relayed::{CLIENT, READ_INDEX};
 use raftlog_time::UnixMicros;
 use tokio::time::timeout;
@@ -116,21 +117,39 @@ impl OperationLogService {
         }
     }
 
+    /// The end of a range with `until_micros`. If that leaves nothing, it is the index before `from`.
+    async fn end_before(
+        &self,
+        until_micros: Option<u64>,
+        from: OperationIndex,
+        to: OperationIndex,
+    ) -> Result<OperationIndex, Status> {
+        let Some(time) = until_micros.map(UnixMicros) else {
+            return Ok(to);
+        };
+        let last = self.spawner.reader.last_before(time, to).await?;
+        Ok(last.max(from - 1).min(to))
+    }
+
     /// Makes the checks of a read that need no commit index, and returns its filter.
     fn validate(
         &self,
         request: &ReadRequest,
         visibility: AuthorizedReadScope,
-    ) -> Result<Option<SubjectFilter>, Status> {
+    ) -> Result<Option<OperationFilter>, Status> {
         let filter = match visibility {
             AuthorizedReadScope::LimitedToOne => None,
-            AuthorizedReadScope::Full | AuthorizedReadScope::Limited => {
-                filter(&request.subjects, &request.subject_prefixes, visibility)?
-            }
+            AuthorizedReadScope::Full | AuthorizedReadScope::Limited => filter(
+                &request.subjects,
+                &request.subject_prefixes,
+                &request.tags,
+                visibility,
+            )?,
         };
         if request.limit > 0 && request.last > 0 {
             return Err(wire::invalid("give limit or last, not both"));
         }
+        check_times(request.since_micros, request.until_micros)?;
         // With `last` or a time, whether dropped operations matter is known only later.
         if request.last == 0 && request.since_micros == 0 {
             let from = OperationIndex(request.from_index.max(1));
@@ -139,7 +158,7 @@ impl OperationLogService {
         Ok(filter)
     }
 
-    /// The whole response to a `Read` of exact subjects, unless it needs a stream.
+    /// The whole response to a `Read` that is a load, unless it needs a stream.
     async fn try_load(
         &self,
         load: SubjectReadRequest,
@@ -160,7 +179,9 @@ impl OperationLogService {
         peer: Option<SocketAddr>,
     ) -> Result<Option<Box<ArchiverWatch>>, Status> {
         let watch = request.get_ref();
-        if !(watch.archiver && watch.subjects.is_empty() && watch.subject_prefixes.is_empty()) {
+        let has_filter =
+            !(watch.subjects.is_empty() && watch.subject_prefixes.is_empty() && watch.tags.is_empty());
+        if !watch.archiver || has_filter {
             return Ok(None);
         }
         let is_relayed = request.extensions().get::<AuthorizedReadScope>().is_some();
@@ -191,7 +212,7 @@ impl OperationLogService {
     fn cursor(
         &self,
         from: OperationIndex,
-        filter: Option<SubjectFilter>,
+        filter: Option<OperationFilter>,
         visibility: AuthorizedReadScope,
         slot: &StreamSlot,
     ) -> ReadCursor {
@@ -251,7 +272,16 @@ impl OperationLog for OperationLogService {
         let archiver = self.admit_archiver(&request, peer)?;
         let request = request.into_inner();
         let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
-        let filter = filter(&request.subjects, &request.subject_prefixes, visibility)?;
+        let filter = filter(
+            &request.subjects,
+            &request.subject_prefixes,
+            &request.tags,
+            visibility,
+        )?;
+        check_times(request.since_micros, request.until_micros)?;
+        if request.until_micros.is_some() && !request.until_current {
+            return Err(wire::invalid("until_micros ends a read: give until_current too"));
+        }
         let policy = expired_reads::policy_of_watch(&request, filter.as_ref())?;
         let slot = watchers.slot(StreamSlotKind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
@@ -263,7 +293,7 @@ impl OperationLog for OperationLogService {
         if let Some(token) = token {
             token.check_filter(filter.as_ref())?;
         }
-        let fingerprint = filter.as_ref().map(SubjectFilterFingerprint::of);
+        let fingerprint = filter.as_ref().map(OperationFilterFingerprint::of);
         let mut from = token.map_or(OperationIndex(request.from_index.max(1)), |token| token.next());
         let since = since(request.since_micros);
         if let Some(time) = since {
@@ -283,7 +313,8 @@ impl OperationLog for OperationLogService {
         }
         let mut cursor = self.cursor(from, filter.clone(), visibility, &slot).with_tokens();
         if request.until_current {
-            cursor = cursor.until(self.readable(request.allow_stale).await?, None);
+            let commit = self.readable(request.allow_stale).await?;
+            cursor = cursor.until(self.end_before(request.until_micros, from, commit).await?, None);
         }
         let awaits_leader = self.check_erasures(&request, from).await?;
         // A watch that waits sends `expired_through` before its first step, so it must not begin again under later cutoffs.
@@ -304,7 +335,7 @@ impl OperationLog for OperationLogService {
             filter: fingerprint,
             is_unchecked,
             keep_alive: request.keep_alive,
-            needs_message: cursor.has_filter() || since.is_some(),
+            needs_message: cursor.has_filter() || since.is_some() || request.until_micros.is_some(),
             since_index: since.map(|_| from),
         };
         Ok(self.spawner.start(&slot, cursor, call))
@@ -341,6 +372,7 @@ impl OperationLog for OperationLogService {
         if let Some(time) = since {
             from = reader.start_since(from, time, to).await?;
         }
+        let to = self.end_before(request.until_micros, from, to).await?;
         let since_index = since.map(|_| from);
         let policy = expired_reads::policy_of_read(&request, filter.as_ref());
         let start = match last {
@@ -358,7 +390,10 @@ impl OperationLog for OperationLogService {
         let searched_from = if filter.is_some() { from } else { start };
         let guard = ExpiredReadGuard::new(policy, filter.clone(), searched_from, reader.cutoffs());
         let call = ReadStreamOptions {
-            needs_message: filter.is_some() || limit.or(last).is_some() || since.is_some(),
+            needs_message: filter.is_some()
+                || limit.or(last).is_some()
+                || since.is_some()
+                || request.until_micros.is_some(),
             since_index,
             ..ReadStreamOptions::default()
         };
@@ -473,7 +508,7 @@ fn relayed_number<M>(request: &Request<M>, key: &'static str) -> Option<u64> {
 
 fn subject_load(
     read: &ReadRequest,
-    filter: SubjectFilter,
+    filter: OperationFilter,
     commit: OperationIndex,
 ) -> Result<SubjectReadRequest, Status> {
     let from = OperationIndex(read.from_index.max(1));
@@ -503,14 +538,26 @@ fn hashes(visibility: AuthorizedReadScope) -> LogHashVisibility {
 fn filter(
     subjects: &[String],
     prefixes: &[String],
+    tags: &[String],
     visibility: AuthorizedReadScope,
-) -> Result<Option<SubjectFilter>, Status> {
+) -> Result<Option<OperationFilter>, Status> {
     let filter = if visibility == AuthorizedReadScope::Full {
-        SubjectFilter::new(subjects, prefixes)
+        OperationFilter::new(subjects, prefixes)
     } else {
-        SubjectFilter::with_named_schedules_only(subjects, prefixes)
+        OperationFilter::with_named_schedules_only(subjects, prefixes)
     };
-    filter.map_err(|invalid| wire::invalid(&invalid.to_string()))
+    filter
+        .and_then(|subjects| Ok(OperationFilter::tagged(subjects, TagFilter::parse(tags)?)))
+        .map_err(|invalid| wire::invalid(&invalid.to_string()))
+}
+
+fn check_times(since_micros: u64, until_micros: Option<u64>) -> Result<(), Status> {
+    if until_micros.is_some_and(|until| until < since_micros) {
+        return Err(wire::invalid(
+            "until is before since: give a later end, or an earlier start",
+        ));
+    }
+    Ok(())
 }
 
 /// `None` if the request has no time.

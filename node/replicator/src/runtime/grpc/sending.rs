@@ -16,7 +16,7 @@ use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
 use raftlog_reads::committed::LogReadError;
 use raftlog_reads::reader::{OperationReader, ParsedResumeToken, ReadBatch, ReadCursor, ReadCursorOutcome};
-use raftlog_reads::subjects::SubjectFilterFingerprint;
+use raftlog_reads::subjects::OperationFilterFingerprint;
 use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
 use tonic::{Response, Status};
@@ -51,7 +51,7 @@ pub(super) struct ReadStreamOptions {
     /// The token that continues after the operations that were sent, once it is known.
     pub(super) token: Option<ParsedResumeToken>,
     /// The filter of a watch.
-    pub(super) filter: Option<SubjectFilterFingerprint>,
+    pub(super) filter: Option<OperationFilterFingerprint>,
     /// The operation of the client's token is not known to be in this log yet.
     pub(super) is_unchecked: bool,
     /// The watch gets no operation until a leader has confirmed that this replicator has all erasures.
@@ -339,7 +339,7 @@ impl ReadStreamTask {
     }
 
     /// The filter that tokens name, once all members accept that. An earlier token proves it while the node has yet to tell the level.
-    fn token_filter(&self) -> Option<SubjectFilterFingerprint> {
+    fn token_filter(&self) -> Option<OperationFilterFingerprint> {
         self.options.filter.filter(|_| {
             self.options.token.is_some_and(|token| token.filter.is_some())
                 || self.spawner.handle.feature_level() >= Some(FeatureLevel::FILTERED_TOKENS)
@@ -350,7 +350,7 @@ impl ReadStreamTask {
     async fn fields(
         &mut self,
         batch: Option<&ReadBatch>,
-        token_filter: Option<SubjectFilterFingerprint>,
+        token_filter: Option<OperationFilterFingerprint>,
     ) -> Vec<u8> {
         let commit_index = self.cursor.commit().0;
         self.reported = self

@@ -337,6 +337,7 @@ async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
             to_index,
             selection: Some(Selection::Subject(subject.into())),
             wanted,
+            ..Default::default()
         };
         let request = v1::ReadOwnHistoryRequest {
             member_id: NODE_1.member_id,

@@ -1,6 +1,7 @@
 //! Admission of proposals: the only path by which a client's proposal enters the log. The leader looks for a duplicate, checks the
 //! conditions and appends in one step, so that nothing can come between them.
 
+use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{OperationIndex, RequestId};
 use raftlog_model::submission::{
     CLIENT_ID_BYTES_MAX, ClientSessionSequence, IdempotencyDigest, IdempotencyKeyFingerprint,
@@ -59,22 +60,31 @@ impl RaftReplica {
 
     /// Decides all proposals of a request, with what the replicator has found about their conditions. `searched` is `None` if no lookup was
     /// needed, or if none has succeeded. A condition that needs one then cannot be decided, and its proposal is rejected.
+    ///
+    /// Returns the rest of the request if a filter condition needs another turn.
     pub(super) fn decide(
         &mut self,
         now: MonotonicTime,
         request: ProposalBatch,
         searched: Option<&CompletedSubjectLookup>,
-    ) {
+    ) -> Option<ProposalBatch> {
         let time = self.next_time(now);
         let stream = request.stream;
         let mut has_final_rejection = false;
         if self.is_leader() {
             self.raft.reserve_entries(request.proposals.len());
         }
-        for mut proposal in request.proposals {
+        let mut proposals = request.proposals.into_iter();
+        let mut rest = None;
+        while let Some(mut proposal) = proposals.next() {
             if let Some(held_back) = stream.and_then(|stream| self.duplicates.held_back.get_mut(&stream)) {
                 held_back.push_back(proposal);
                 continue;
+            }
+            if self.compare_recent(&mut proposal).is_err() {
+                let proposals = std::iter::once(proposal).chain(proposals).collect();
+                rest = Some(ProposalBatch { proposals, stream });
+                break;
             }
             let id = proposal.id;
             match self
@@ -112,6 +122,7 @@ impl RaftReplica {
         if has_final_rejection {
             self.raft.report_confirmation();
         }
+        rest
     }
 
     /// Rejects a proposal, and with it the rest of its stream.
@@ -169,6 +180,11 @@ impl RaftReplica {
             return Err(ProposalRejection::InvalidOperation(
                 "an operation has 1 byte to 1 MiB",
             ));
+        }
+        if self.feature_level() < FeatureLevel::TAGS
+            && (operations.has_tags() || !proposal.filter_conditions.is_empty())
+        {
+            return Err(ProposalRejection::TagsUnavailable);
         }
         plant!(ConditionBeforeDuplicate if let Some(rejected) = self.check_conditions(proposal, searched)?, return Ok(ProposalAdmissionDecision::RejectPermanently(rejected)));
         if let Some(stamp) = &mut proposal.session

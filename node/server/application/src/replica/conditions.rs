@@ -1,8 +1,11 @@
 //! The leader decides the conditions of submissions. Its [table of subjects](crate::subjects) covers the operations above an index, the
 //! *floor*. For a condition that reaches back further, the leader needs a *lookup*: it asks its replicator, and the whole request waits
-//! meanwhile, because its submissions are decided in order.
+//! meanwhile, because its submissions are decided in order. It also waits while its [filter conditions](super::filter_conditions) need
+//! further turns.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use raftlog_model::attributes::SCHEDULE_PREFIX;
 use raftlog_model::attributes::{ERASE_SUBJECT, before_wildcard};
@@ -12,23 +15,32 @@ use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
+use super::filter_conditions::{FilterSearchContext, OutOfComparisons};
 use super::waiting::PermanentProposalRejection;
 use crate::proposal::{
-    AppendCondition, Proposal, ProposalBatch, ProposalEffect, ProposalRejection, SubjectLookupId,
-    SubjectLookupResponse,
+    AppendCondition, CONDITIONS_MAX, FilterCondition, Proposal, ProposalBatch, ProposalEffect,
+    ProposalRejection, SubjectLookupId, SubjectLookupResponse,
 };
+use crate::recent_operations::RecentOperations;
 use crate::subjects::SubjectLastIndexCache;
 
-/// Maximum number of requests that wait for a lookup. Clients retry further requests.
+/// Maximum number of requests that wait for a lookup, and likewise for another turn. Clients retry further requests.
 const LOOKUPS_MAX: usize = 4_096;
 /// Maximum number of lookups for one request. Another is needed if the floor has passed the end of the search.
 const ATTEMPTS_MAX: u8 = 3;
+/// This many lookups count as one attempt if each brings the search for a filter forward.
+const STEPS_PER_ATTEMPT: u8 = 64;
+/// The conditions of a submission need at most this many comparisons with an operation. While requests wait, each new operation adds as
+/// many to the next turn, so that the first of them gains on the end of the log, however fast that moves.
+const COMPARISONS_PER_OPERATION_MAX: u64 = 2 * CONDITIONS_MAX as u64;
+/// The next turn is due at once, but time has to pass.
+const TURN_DELAY: Duration = Duration::from_micros(1);
 const LOOKUP_MISSING: ProposalRejection = ProposalRejection::NotAppended(
-    "the leader's replicator has not looked up the subject of a condition in time",
+    "the leader's replicator has not looked up the operations of a condition in time",
 );
 const GUARDS_NOTHING: ProposalRejection = ProposalRejection::InvalidOperation(
     "the subject of a condition ends in '/' or has a wildcard, and has no events, so the condition guards nothing, as it applies to one \
-     subject and no prefix: let all writers that may conflict also append to one shared subject, and put the condition on that",
+     subject and no prefix: to guard all subjects that begin with a text, give it in the condition's prefixes",
 );
 
 /// The part of a leader's state that decides conditions.
@@ -36,15 +48,31 @@ const GUARDS_NOTHING: ProposalRejection = ProposalRejection::InvalidOperation(
 pub(super) struct AppendConditionCheckState {
     /// The table is built for the first condition or firing of the term, so that clusters without them have none.
     table: Option<SubjectLastIndexCache>,
+    /// These are kept from the first filter condition of the term on.
+    recent: Option<RecentOperations>,
     lookups: BTreeMap<SubjectLookupId, PendingSubjectLookup>,
+    /// The requests that need another turn, in the order in which they get it.
+    comparing: VecDeque<UndecidedRequest>,
+    /// The time of the last turn, and the last operation then.
+    last_turn: (MonotonicTime, OperationIndex),
+}
+
+#[derive(Debug)]
+struct UndecidedRequest {
+    request: ProposalBatch,
+    /// The result of its last lookup.
+    searched: Option<CompletedSubjectLookup>,
+    /// The lookups that it may still make, in [steps](STEPS_PER_ATTEMPT).
+    steps_left: u8,
 }
 
 #[derive(Debug)]
 struct PendingSubjectLookup {
-    request: ProposalBatch,
+    undecided: UndecidedRequest,
     /// The subjects that were asked for, in the order of the response.
     subjects: Vec<String>,
-    attempts: u8,
+    /// Likewise the positions of the filters among those of the request.
+    filters: Vec<usize>,
 }
 
 /// The result of a lookup.
@@ -55,11 +83,11 @@ pub(super) struct CompletedSubjectLookup {
     found: SubjectLookupResponse,
 }
 
-/// The leader's knowledge of whether a subject has operations above an index.
-enum LastSubjectChange {
+/// The leader's knowledge of whether a subject or a filter has operations above an index.
+pub(super) enum LastSubjectChange {
     /// There is none.
     None,
-    /// The last of them has this index.
+    /// One of them has this index. For a subject, it is the last.
     At(OperationIndex),
     /// There is none from this operation on, and earlier operations were dropped.
     Dropped(OperationIndex),
@@ -108,20 +136,34 @@ fn change_by_erasure(
 }
 
 impl AppendConditionCheckState {
-    /// The submissions that wait for a lookup.
+    /// The submissions that wait for a lookup, or for another turn.
     pub(super) fn into_waiting(self) -> impl Iterator<Item = RequestId> {
-        let proposals = self
-            .lookups
-            .into_values()
-            .flat_map(|lookup| lookup.request.proposals);
+        let looked_up = self.lookups.into_values().map(|lookup| lookup.undecided);
+        let proposals = looked_up
+            .chain(self.comparing)
+            .flat_map(|it| it.request.proposals);
         proposals.map(|proposal| proposal.id)
+    }
+
+    pub(super) fn deadline(&self) -> MonotonicTime {
+        if self.comparing.is_empty() {
+            MonotonicTime::NEVER
+        } else {
+            self.last_turn.0 + TURN_DELAY
+        }
     }
 }
 
+fn filter_conditions(request: &mut ProposalBatch) -> impl Iterator<Item = &mut FilterCondition> {
+    let proposals = request.proposals.iter_mut();
+    proposals.flat_map(|proposal| &mut proposal.filter_conditions)
+}
+
 impl RaftReplica {
-    /// Approximate number of subjects in this leader's table, and the number of requests that wait for a lookup.
+    /// Approximate number of subjects in this leader's table, and the number of requests that wait for a lookup or another turn.
     pub fn condition_counts(&self) -> (usize, usize) {
-        let lookups = self.application().conditions.lookups.len();
+        let conditions = &self.application().conditions;
+        let lookups = conditions.lookups.len() + conditions.comparing.len();
         (
             self.subject_table().map_or(0, SubjectLastIndexCache::len),
             lookups,
@@ -134,17 +176,31 @@ impl RaftReplica {
     }
 
     /// Takes a request on a leader.
-    pub(super) fn look_up_and_decide(&mut self, now: MonotonicTime, request: ProposalBatch) {
-        let mut proposals = request.proposals.iter();
-        if self.subject_table().is_some() || proposals.any(|proposal| !proposal.conditions.is_empty()) {
+    pub(super) fn look_up_and_decide(&mut self, now: MonotonicTime, mut request: ProposalBatch) {
+        if filter_conditions(&mut request).next().is_some() {
+            let (hooks, log) = self.raft.application_mut();
+            hooks
+                .conditions
+                .recent
+                .get_or_insert_with(|| RecentOperations::of(log));
+        }
+        if self.subject_table().is_some() || request.proposals.iter().any(Proposal::has_conditions) {
             self.prepare_subject_table();
         }
-        self.continue_request(now, request, None, 0);
+        let undecided = UndecidedRequest {
+            request,
+            searched: None,
+            steps_left: ATTEMPTS_MAX * STEPS_PER_ATTEMPT,
+        };
+        self.continue_or_queue(now, undecided);
     }
 
     /// Builds the table if there is none. Subjects are evicted only here, so that the floor stands still while a request is decided.
     pub(super) fn prepare_subject_table(&mut self) -> &SubjectLastIndexCache {
         let (hooks, log) = self.raft.application_mut();
+        if let Some(recent) = &mut hooks.conditions.recent {
+            recent.evict(log, self.subjects_max);
+        }
         let table = hooks
             .conditions
             .table
@@ -163,41 +219,100 @@ impl RaftReplica {
     ) {
         self.raft.expire(now);
         let Some(PendingSubjectLookup {
-            request,
+            mut undecided,
             subjects,
-            attempts,
+            filters,
         }) = self.lookups().remove(&id)
         else {
             return;
         };
         let last = self.state().operation_index;
         let is_valid = |found: &SubjectLookupResponse| {
-            found.last_indexes.len() == subjects.len()
+            let mut of_filters = found.filters.iter();
+            (found.last_indexes.len(), found.filters.len()) == (subjects.len(), filters.len())
                 && found
                     .last_indexes
                     .iter()
                     .chain(&found.expired_through)
                     .all(|&index| index <= last)
+                && of_filters.all(|it| {
+                    it.searched_through
+                        .saturating_add(it.match_subject.is_some().into())
+                        <= last
+                })
         };
-        match found.filter(is_valid) {
-            Some(found) => self.continue_request(
-                now,
-                request,
-                Some(&CompletedSubjectLookup { subjects, found }),
-                attempts,
-            ),
-            None => self.decide(now, request, None),
+        undecided.searched = None;
+        let mut steps = u8::MAX;
+        if let Some(mut found) = found.filter(is_valid) {
+            let conditions = filter_conditions(&mut undecided.request).enumerate();
+            let asked = conditions.filter(|(position, _)| filters.binary_search(position).is_ok());
+            let mut has_advanced = false;
+            for ((_, condition), result) in asked.zip(found.filters.drain(..)) {
+                has_advanced |= condition.take_result(result);
+            }
+            steps = if has_advanced { 1 } else { STEPS_PER_ATTEMPT };
+            undecided.searched = Some(CompletedSubjectLookup { subjects, found });
+        }
+        undecided.steps_left = undecided.steps_left.saturating_sub(steps);
+        self.continue_or_queue(now, undecided);
+    }
+
+    /// Begins a turn, and gives it first to the requests that wait for one. A request keeps its place until one of its submissions is decided.
+    pub(super) fn continue_comparisons(&mut self, now: MonotonicTime) {
+        self.comparisons_left = self.comparisons_max;
+        let last = self.state().operation_index;
+        let (_, last_before) = std::mem::replace(&mut self.conditions_mut().last_turn, (now, last));
+        if self.conditions_mut().comparing.is_empty() {
+            return;
+        }
+        self.raft.expire(now);
+        self.comparisons_left += last.since(last_before) * COMPARISONS_PER_OPERATION_MAX;
+        while self.comparisons_left > 0
+            && let Some(undecided) = self.conditions_mut().comparing.pop_front()
+        {
+            let proposals = undecided.request.proposals.len();
+            match self.continue_request(now, undecided) {
+                Some(rest) if rest.request.proposals.len() == proposals => {
+                    self.conditions_mut().comparing.push_front(rest)
+                }
+                Some(rest) => self.conditions_mut().comparing.push_back(rest),
+                None => {}
+            }
         }
     }
 
-    /// Decides a request if its conditions can be decided, and otherwise begins another lookup. It has had `attempts` lookups.
+    fn continue_or_queue(&mut self, now: MonotonicTime, undecided: UndecidedRequest) {
+        let Some(rest) = self.continue_request(now, undecided) else {
+            return;
+        };
+        if self.conditions_mut().comparing.len() < LOOKUPS_MAX {
+            return self.conditions_mut().comparing.push_back(rest);
+        }
+        for proposal in rest.request.proposals {
+            self.reject(proposal.id, rest.request.stream, ProposalRejection::Backpressure);
+        }
+    }
+
+    /// Begins another lookup if the request needs one and may have it, and otherwise decides it. Returns the part that needs another turn.
     fn continue_request(
         &mut self,
         now: MonotonicTime,
-        request: ProposalBatch,
-        searched: Option<&CompletedSubjectLookup>,
-        attempts: u8,
-    ) {
+        mut undecided: UndecidedRequest,
+    ) -> Option<UndecidedRequest> {
+        let mut through = OperationIndex(0);
+        let mut positions = Vec::new();
+        let mut filters = Vec::new();
+        if let Some(context) = self.filter_context() {
+            for (position, condition) in filter_conditions(&mut undecided.request).enumerate() {
+                if let Some((lookup, end)) = condition.next_lookup(context) {
+                    through = through.max(end);
+                    positions.push(position);
+                    filters.push(lookup);
+                }
+            }
+        }
+        let request = &undecided.request;
+        let searched = undecided.searched.as_ref();
         let probes: Vec<AppendCondition> = request.proposals.iter().flat_map(prefix_probes).collect();
         let conditions = || {
             let given = request.proposals.iter().flat_map(|proposal| &proposal.conditions);
@@ -206,8 +321,12 @@ impl RaftReplica {
         let is_open = |condition: &AppendCondition, searched| {
             matches!(self.last_change(condition, searched), LastSubjectChange::Unknown)
         };
-        if attempts >= ATTEMPTS_MAX || !conditions().any(|condition| is_open(condition, searched)) {
-            return self.decide(now, request, searched);
+        let may_look_up =
+            undecided.steps_left > 0 && self.application().conditions.lookups.len() < LOOKUPS_MAX;
+        if !may_look_up || (filters.is_empty() && !conditions().any(|condition| is_open(condition, searched)))
+        {
+            undecided.request = self.decide(now, undecided.request, undecided.searched.as_ref())?;
+            return Some(undecided);
         }
         // A response has to serve every condition of the request with that subject.
         let mut asked: BTreeMap<&str, OperationIndex> = BTreeMap::new();
@@ -224,32 +343,57 @@ impl RaftReplica {
             .collect();
         let through = self.subject_table().map_or(OperationIndex(0), |table| {
             let erasures = conditions.iter().filter_map(|asked| later_erasure(asked, table));
-            erasures.fold(table.floor(), Ord::max)
+            erasures.fold(table.floor().max(through), Ord::max)
         });
-        if self.lookups().len() >= LOOKUPS_MAX {
-            return self.decide(now, request, None);
-        }
         self.last_lookup += 1;
         let id = self.last_lookup;
         let subjects = conditions.iter().map(|asked| asked.subject.clone()).collect();
         let lookup = PendingSubjectLookup {
-            request,
+            undecided,
             subjects,
-            attempts: attempts + 1,
+            filters: positions,
         };
         self.lookups().insert(id, lookup);
         self.raft.emit(ProposalEffect::LookUpSubjects {
             id,
             through,
             conditions,
+            filters,
         });
+        None
+    }
+
+    /// Brings the filter conditions of a proposal up to the end of the log, as far as they need no lookup.
+    pub(super) fn compare_recent(&mut self, proposal: &mut Proposal) -> Result<(), OutOfComparisons> {
+        let Some(context) = self.filter_context() else {
+            return Ok(());
+        };
+        let mut left = self.comparisons_left;
+        let mut conditions = proposal.filter_conditions.iter_mut();
+        let compared = conditions.try_for_each(|condition| condition.compare_recent(context, &mut left));
+        self.comparisons_left = left;
+        compared
+    }
+
+    /// `None` until this leader has had a filter condition.
+    fn filter_context(&self) -> Option<FilterSearchContext<'_>> {
+        Some(FilterSearchContext {
+            recent: self.application().conditions.recent.as_ref()?,
+            table: self.subject_table()?,
+            last: self.state().operation_index,
+            last_without_attributes: self.state().attributes_from.saturating_sub(1),
+        })
     }
 
     /// Adds the subjects of a new entry to the table.
     pub(super) fn record_subjects(&mut self, at: LogIndex) {
         let (hooks, log) = self.raft.application_mut();
         if let Some(table) = &mut hooks.conditions.table {
-            table.record(log.entry(at).expect("a new entry is in memory"));
+            let entry = log.entry(at).expect("a new entry is in memory");
+            table.record(entry);
+            if let Some(recent) = &mut hooks.conditions.recent {
+                recent.record(entry);
+            }
         }
     }
 
@@ -268,9 +412,9 @@ impl RaftReplica {
             })
         };
         let last = self.state().operation_index;
-        if conditions
-            .iter()
-            .any(|condition| condition.unchanged_since > last)
+        let filters = &proposal.filter_conditions;
+        if conditions.iter().any(|it| it.unchanged_since > last)
+            || filters.iter().any(|it| it.unchanged_since > last)
         {
             return Ok(rejected(ProposalRejection::InvalidOperation(
                 "unchanged_since is above the last index of the log: give an index that a read of this cluster has returned",
@@ -286,12 +430,20 @@ impl RaftReplica {
                 }
             }
         }
-        for condition in conditions {
-            match self.last_change(condition, searched) {
+        let of_subjects = conditions
+            .iter()
+            .map(|it| (self.last_change(it, searched), Cow::Borrowed(&*it.subject)));
+        let of_filters = filters.iter().map(|condition| {
+            let context = self.filter_context();
+            condition
+                .verdict(context.expect("a request with filter conditions has begun the recent operations"))
+        });
+        for (change, subject) in of_subjects.chain(of_filters) {
+            match change {
                 LastSubjectChange::None => {}
                 LastSubjectChange::At(index) => {
                     let rejection = ProposalRejection::ConditionFailed {
-                        subject: condition.subject.clone(),
+                        subject: subject.into_owned(),
                         index,
                     };
                     return Ok(Some(PermanentProposalRejection {
@@ -387,7 +539,11 @@ impl RaftReplica {
     }
 
     fn lookups(&mut self) -> &mut BTreeMap<SubjectLookupId, PendingSubjectLookup> {
-        &mut self.raft.application_mut().0.conditions.lookups
+        &mut self.conditions_mut().lookups
+    }
+
+    fn conditions_mut(&mut self) -> &mut AppendConditionCheckState {
+        &mut self.raft.application_mut().0.conditions
     }
 }
 

@@ -1,7 +1,7 @@
 //! One member: consensus, and the rules by which its leader appends.
 //!
-//! `admission` decides every request of a client, with `conditions` and `duplicates`. Responses then wait in `waiting`. `own_entries`
-//! appends the leader's own entries, by the rules in `execution_mark`, `schedules` and `ticks`. `events` passes all other events on to
+//! `admission` decides every request of a client, with `conditions`, `filter_conditions` and `duplicates`. Responses then wait in `waiting`.
+//! `own_entries` appends the leader's own entries, by the rules in `execution_mark`, `schedules` and `ticks`. `events` passes all other events on to
 //! consensus.
 
 mod admission;
@@ -10,6 +10,7 @@ mod conditions;
 mod duplicates;
 mod events;
 mod execution_mark;
+mod filter_conditions;
 mod own_entries;
 mod schedules;
 mod ticks;
@@ -34,12 +35,15 @@ use crate::proposal::{ProposalEffect, ProposalStreamId, SubjectLookupId};
 use crate::replicated_state::ReplicatedState;
 use conditions::AppendConditionCheckState;
 use duplicates::PendingDuplicateChecks;
+pub(crate) use filter_conditions::FilterSearchProgress;
 pub use own_entries::OwnEntry;
 use ticks::StateMachineTimerState;
 use waiting::PendingProposalResponses;
 
 /// The default of [`RaftReplica::set_subjects_max`].
 pub const SUBJECTS_MAX: usize = 200_000;
+/// The default of [`RaftReplica::set_comparisons_max`]. They take about a millisecond.
+pub const COMPARISONS_MAX: u64 = 32_768;
 
 /// A member. It dereferences to [`Raft`] for reading only: every change goes through a method of its own.
 #[derive(Debug)]
@@ -52,6 +56,9 @@ pub struct RaftReplica {
     /// The last lookup of subjects, in any term.
     last_lookup: SubjectLookupId,
     subjects_max: usize,
+    comparisons_max: u64,
+    /// The comparisons that conditions may still make in this turn.
+    comparisons_left: u64,
 }
 
 /// The state of a stream of proposals. They have to be appended in order and without a gap.
@@ -143,6 +150,8 @@ impl RaftReplica {
             ticks: StateMachineTimerState::default(),
             last_lookup: 0,
             subjects_max: SUBJECTS_MAX,
+            comparisons_max: COMPARISONS_MAX,
+            comparisons_left: COMPARISONS_MAX,
         }
     }
 
@@ -151,8 +160,19 @@ impl RaftReplica {
         self.subjects_max = subjects_max;
     }
 
-    /// [`Raft::flush`], after a check of the proposals that wait.
+    /// Sets how often a leader compares an operation with the filter of a condition in one turn, which ends with a [flush](Self::flush).
+    pub fn set_comparisons_max(&mut self, comparisons_max: u64) {
+        self.comparisons_max = comparisons_max.max(1);
+    }
+
+    /// [`Raft::deadline`], or the time at which conditions need another turn.
+    pub fn deadline(&self) -> MonotonicTime {
+        self.raft.deadline().min(self.application().conditions.deadline())
+    }
+
+    /// [`Raft::flush`], after a turn for conditions, and a check of the proposals that wait.
     pub fn flush(&mut self, now: MonotonicTime) -> Vec<ReplicaEffect> {
+        self.continue_comparisons(now);
         self.application().waiting.assert_invariants(self.log());
         self.raft.flush(now)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use raftlog_model::attributes::SubmitterIdentity;
 use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::outputs;
 use raftlog_model::parked::ParkedOperationSet;
 use raftlog_model::rejection::AppendRejection;
 use raftlog_model::schedule::ScheduleFiring;
@@ -89,7 +90,8 @@ impl RaftReplica {
                 if self.appends_outputs_after() != Some(after) {
                     return Err(AppendRejection::Outdated);
                 }
-                self.append_submission(now, operations, SubmitterIdentity::state_machine());
+                let operations = outputs::storable_at(operations, after, self.feature_level());
+                self.append_submission(now, &operations, SubmitterIdentity::state_machine());
             }
             OwnEntry::Tick => {
                 let operation = self.ticks.take_tick(now);

@@ -76,7 +76,7 @@ impl RaftTestCluster {
             last_indexes: vec![OperationIndex(last)],
             first_index: OperationIndex(first),
             searched_through: OperationIndex(through),
-            expired_through: Vec::new(),
+            ..SubjectLookupResponse::default()
         });
         let now = self.now;
         self.raft(n).subjects_found(now, id, found);

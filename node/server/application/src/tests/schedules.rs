@@ -112,7 +112,7 @@ fn condition_on_a_schedule_asks_the_replicator_about_a_later_erasure() {
             last_indexes: vec![OperationIndex(last_change)],
             first_index: OperationIndex(1),
             searched_through: OperationIndex(3),
-            expired_through: Vec::new(),
+            ..SubjectLookupResponse::default()
         };
         let now = cluster.now;
         let lookup = cluster.raft(leader).last_lookup();

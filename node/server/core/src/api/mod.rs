@@ -25,8 +25,8 @@ use super::notice::NodeDiagnosticNotice;
 pub use raftlog_raft::membership::change::{MemberChangeStep, MembershipChange, MembershipChangeRejection};
 
 pub use raftlog_application::proposal::{
-    AppendCondition, CommittedProposal, Proposal, ProposalBatch, ProposalRejection, ProposalStreamId,
-    SubjectLookupId, SubjectLookupResponse,
+    AppendCondition, CommittedProposal, FilterCondition, FilterLookup, FilterLookupResult, Proposal,
+    ProposalBatch, ProposalRejection, ProposalStreamId, SubjectLookupId, SubjectLookupResponse,
 };
 pub use raftlog_model::ids::RequestId;
 pub use raftlog_model::lineage::RecoverySourceCluster;
@@ -405,6 +405,8 @@ pub enum NodeOutput {
         through: OperationIndex,
         /// One for each subject.
         conditions: Vec<AppendCondition>,
+        /// The filters to search for.
+        filters: Vec<FilterLookup>,
     },
     /// End the stream to this node's replicator after the messages that are already queued.
     EndReplicatorStream(ReplicatorStreamCloseReason),

@@ -432,10 +432,12 @@ impl JoinedNodeCore {
                 id,
                 through,
                 conditions,
+                filters,
             }) => outputs.push(NodeOutput::LookUpSubjects {
                 id,
                 through,
                 conditions,
+                filters,
             }),
             ReplicaEffect::SendSnapshot { member } => self.send_snapshot(now, member, store, outputs),
             ReplicaEffect::Notice(notice) => {

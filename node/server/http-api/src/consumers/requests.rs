@@ -52,12 +52,14 @@ pub(super) fn declare(name: String, query: &UrlQueryParameters<'_>, body: Bytes)
         owner: given.owner,
         attempt_timeout_milliseconds: given.attempt_timeout.map(|it| it.0),
         delay_milliseconds: given.delay.map(|it| it.0),
+        tags: Default::default(),
     };
     Ok(Call::Declare(v1::DeclareConsumerRequest {
         name,
         settings: Some(settings),
         update: parameters::UPDATE.get(query)? || given.update == Some(true),
         worker: String::new(),
+        guarded_name: Default::default(),
     }))
 }
 

@@ -71,6 +71,7 @@ pub(super) fn conditions(given: Option<ConditionListJson>) -> Vec<v1::Condition>
         .map(|StrictJsonObject(condition)| v1::Condition {
             subject: condition.subject,
             unchanged_since: condition.unchanged_since,
+            ..Default::default()
         })
         .collect()
 }

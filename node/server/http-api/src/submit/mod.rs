@@ -186,6 +186,7 @@ fn condition(query: &UrlQueryParameters<'_>, subject: &str) -> Result<Option<v1:
         given => Ok(given.map(|unchanged_since| v1::Condition {
             subject: subject.to_owned(),
             unchanged_since,
+            ..Default::default()
         })),
     }
 }

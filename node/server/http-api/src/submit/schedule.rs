@@ -88,6 +88,7 @@ async fn append(
         conditions.push(v1::Condition {
             subject: schedule.to_string(),
             unchanged_since,
+            ..Default::default()
         });
     }
     let submission = v1::AppendSubmission {

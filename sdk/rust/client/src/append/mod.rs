@@ -89,6 +89,7 @@ impl Append {
         self.submission.conditions.push(v1::Condition {
             subject: subject.into(),
             unchanged_since: index,
+            ..Default::default()
         });
         self
     }

@@ -91,6 +91,7 @@ impl Append {
             submission.conditions.push(v1::Condition {
                 subject: schedule.to_string(),
                 unchanged_since: index,
+                ..Default::default()
             });
         })
     }

@@ -451,6 +451,8 @@ impl Watch {
             skip_expired: selection.skip_expired,
             expired_through: selection.expired_through,
             expiry_checksum: selection.expiry_checksum,
+            tags: Default::default(),
+            until_micros: Default::default(),
         }
     }
 
@@ -476,6 +478,8 @@ impl Watch {
             expiry_checksum: selection.expiry_checksum,
             with_holes: self.is_archiver && !selection.has_filter(),
             feature_level_max: ARCHIVER_FEATURE_LEVEL,
+            tags: Default::default(),
+            until_micros: Default::default(),
         }
     }
 

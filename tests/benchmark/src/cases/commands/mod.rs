@@ -7,7 +7,7 @@ mod clients;
 mod closed;
 mod rows;
 pub(crate) mod rust;
-mod store;
+pub(super) mod store;
 
 use std::{
     ffi::OsString,

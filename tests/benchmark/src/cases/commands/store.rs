@@ -40,7 +40,7 @@ impl ComparedSystem {
     }
 }
 
-pub(super) enum RunningEventStore {
+pub(crate) enum RunningEventStore {
     Own(BenchCluster),
     Peer(BenchServers),
 }
@@ -68,7 +68,7 @@ impl RunningEventStore {
     }
 
     /// The generator gets the address of our leader, and finds that of a peer itself.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         &mut self,
         mut generator: Command,
         workload: &str,
@@ -85,8 +85,13 @@ impl RunningEventStore {
     }
 
     /// Runs a workload, and waits until the work that it causes in the background has ended.
-    pub(super) async fn fill(&mut self, generator: Command, workload: &str) -> Result<()> {
+    pub(crate) async fn fill(&mut self, generator: Command, workload: &str) -> Result<()> {
         self.run(generator, workload).await?;
+        self.settle().await
+    }
+
+    /// Waits until the work in the background has ended.
+    pub(crate) async fn settle(&mut self) -> Result<()> {
         if let Self::Own(cluster) = self {
             let committed = cluster.committed().await?;
             cluster.wait_until_executed(committed).await?;
@@ -105,7 +110,7 @@ impl RunningEventStore {
         self.run(generator, "warm-caches").await.map(drop)
     }
 
-    fn servers(&mut self) -> &mut BenchServers {
+    pub(crate) fn servers(&mut self) -> &mut BenchServers {
         match self {
             Self::Own(cluster) => &mut cluster.servers,
             Self::Peer(servers) => servers,

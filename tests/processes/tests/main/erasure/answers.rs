@@ -525,6 +525,7 @@ impl ErasureVerificationClient {
                 to_index: self.index,
                 selection: Some(Selection::Subject(SUBJECT.to_owned())),
                 wanted: Some(wanted),
+                ..Default::default()
             });
             let response = if name.starts_with("Raft/") {
                 rpc(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_reads::reader::{ExpiredReadGuard, ExpiredReadPolicy, mask_expired};
-use raftlog_reads::subjects::SubjectFilter;
+use raftlog_reads::subjects::OperationFilter;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use rand::{RngExt as _, SeedableRng as _};
@@ -23,7 +23,7 @@ const RANGE_OPERATIONS_MAX: u64 = 100;
 #[derive(Debug)]
 pub(super) struct SimExpiryReader {
     incarnation: u64,
-    filter: Option<SubjectFilter>,
+    filter: Option<OperationFilter>,
     guard: ExpiredReadGuard,
     next: OperationIndex,
     to: OperationIndex,
@@ -59,7 +59,7 @@ impl SimExpiryReader {
             .iter()
             .map(ToString::to_string)
             .collect();
-        let filter = SubjectFilter::new(&[], &prefixes).expect("the prefixes are valid");
+        let filter = OperationFilter::new(&[], &prefixes).expect("the prefixes are valid");
         let next = cutoffs
             .highest()
             .saturating_sub(random.random_range(0..STEP_OPERATIONS_MAX))
@@ -100,7 +100,7 @@ impl SimExpiryReader {
             if self
                 .filter
                 .as_ref()
-                .is_none_or(|it| it.matches(subject.as_bytes()))
+                .is_none_or(|it| it.matches_subject(subject.as_bytes()))
             {
                 let is_kept = !cutoffs.has_expired(index, subject);
                 let is_returned = returned.iter().any(|it| it.index == index && !it.is_hole());

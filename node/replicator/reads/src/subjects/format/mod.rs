@@ -14,7 +14,8 @@
 //! bytes, and these. In a leaf, the index of an operation follows. Otherwise the subject is the last of a child, and the lowest and highest
 //! index, the offset and the length of that child follow. These numbers are the varints of Protocol Buffers.
 //!
-//! The [second keys](super::schedule_keys) of schedules are stored like subjects, but are neither counted nor in the filter.
+//! The [second keys](super::schedule_keys) of schedules are stored like subjects, but are neither counted nor in the filter. So are
+//! the [keys of tags](super::tag_keys), except that each tag counts once as a subject.
 
 mod bloom;
 mod node;
@@ -39,7 +40,7 @@ pub(super) use writer::IndexFileWriter;
 const MAGIC: u64 = u64::from_le_bytes(*b"subject1");
 const CHECKSUM_BYTES: u64 = 8;
 const FOOTER_BYTES: u64 = 11 * 8;
-/// A node has more than a dozen children, so no tree is this high.
+/// A node has at least ten children, so no tree is this high.
 const HEIGHT_MAX: u64 = 16;
 
 /// Why a file cannot be used.

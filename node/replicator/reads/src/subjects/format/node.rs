@@ -8,8 +8,8 @@ use raftlog_time::UnixMicros;
 
 use super::times::BTreeLeafTimestamps;
 use super::{IndexBlockExtent, IndexFileReadError};
-use crate::subjects::filter::SubjectPattern;
 use crate::subjects::schedule_keys::KEY_BYTES_MAX;
+use raftlog_model::attributes::SubjectPattern;
 
 /// A node is full once it, or its block of times, reaches this size.
 const FULL_BYTES: usize = 4 << 10;
@@ -174,18 +174,32 @@ impl BTreeInnerNode {
         self.subjects.len() + size_of_val(&self.children[..]) + size_of_val(&self.abbreviations[..])
     }
 
-    /// The children that may have a match, in ascending order.
-    pub(super) fn children_for(&self, pattern: &SubjectPattern) -> Vec<BTreeChildRef> {
-        let subject = |place: &Range<usize>| &self.subjects[place.clone()];
+    /// The number of children that end before a key.
+    fn children_before(&self, key: &[u8]) -> usize {
         let mut undecided = 0..self.children.len();
-        if pattern.text.starts_with(&self.subjects[..self.shared]) {
-            let own = abbreviation(&pattern.text, self.shared);
+        if key.starts_with(&self.subjects[..self.shared]) {
+            let own = abbreviation(key, self.shared);
             let start = self.abbreviations.partition_point(|other| *other < own);
             undecided = start..start + self.abbreviations[start..].partition_point(|other| *other == own);
         }
-        let before = undecided.start
-            + self.children[undecided].partition_point(|(last, _)| *subject(last) < *pattern.text);
-        let rest = &self.children[before..];
+        undecided.start
+            + self.children[undecided].partition_point(|(last, _)| self.subjects[last.clone()] < *key)
+    }
+
+    /// The child in which a key belongs, and the last key of the child before it.
+    pub(super) fn child_for(&self, key: &[u8]) -> Option<(BTreeChildRef, Option<&[u8]>)> {
+        let at = self.children_before(key).min(self.children.len().checked_sub(1)?);
+        let before = self.children[..at].last();
+        Some((
+            self.children[at].1,
+            before.map(|(last, _)| &self.subjects[last.clone()]),
+        ))
+    }
+
+    /// The children that may have a match, in ascending order.
+    pub(super) fn children_for(&self, pattern: &SubjectPattern) -> Vec<BTreeChildRef> {
+        let subject = |place: &Range<usize>| &self.subjects[place.clone()];
+        let rest = &self.children[self.children_before(&pattern.text)..];
         let ending_in_match = rest
             .iter()
             .take_while(|(last, _)| pattern.matches(subject(last)))

@@ -17,10 +17,11 @@ use super::{
     checksum,
 };
 use crate::disk_wait::DiskWait;
-use crate::subjects::filter::SubjectPattern;
 use crate::subjects::page::{LatestSubjectOperation, SubjectListPage};
-use crate::subjects::range::{LogSearchDirection, SubjectMatchVisitor};
+use crate::subjects::range::{LogSearchDirection, LogSearchRange, SubjectMatchVisitor};
 use crate::subjects::schedule_keys::{PendingScheduleCandidate, SETTING_TAG};
+use crate::subjects::tag_keys::{IndexedTag, TagKeyBound};
+use raftlog_model::attributes::SubjectPattern;
 
 /// A page ends early once it has read this many nodes of a file, and [`NODES_PER_SUBJECT`] for each subject that it may have. That happens
 /// if few subjects have an operation in its range.
@@ -76,7 +77,7 @@ impl<S: IndexByteSource> IndexFileReader<S> {
         self.bytes
     }
 
-    /// The number of different subjects.
+    /// The number of different subjects and tags.
     pub(in crate::subjects) fn subjects(&self) -> u64 {
         self.footer.subjects
     }
@@ -97,6 +98,65 @@ impl<S: IndexByteSource> IndexFileReader<S> {
             walk.search(self.footer.root, self.footer.height, pattern, visitor)?;
         }
         Ok(())
+    }
+
+    pub(in crate::subjects) fn may_have_tag(
+        &self,
+        tag: &[u8],
+        wait: DiskWait,
+    ) -> Result<bool, IndexFileReadError> {
+        self.may_have(TagKeyBound::new(tag, OperationIndex(0)).prefix(), wait)
+    }
+
+    /// Reads one leaf, as `SearchedPart::tag_block` describes.
+    pub(in crate::subjects) fn tag_block(
+        &self,
+        tag: &[u8],
+        range: LogSearchRange,
+        wait: DiskWait,
+        mut take: impl FnMut(OperationIndex, &[u8]),
+    ) -> Result<OperationIndex, IndexFileReadError> {
+        let start = TagKeyBound::new(tag, range.at(0));
+        let index_of = |key: &[u8]| {
+            IndexedTag::decode(key)
+                .filter(|it| it.tag == tag)
+                .map(|it| it.index)
+        };
+        let mut walk = BTreeWalk { wait, ..self.walk() };
+        let mut at = self.footer.root;
+        // The operation of the tag that precedes the leaf.
+        let mut previous = None;
+        for _ in 0..self.footer.height {
+            let node = walk.inner_node(at)?;
+            let (child, before) = node
+                .child_for(start.as_bytes())
+                .ok_or(IndexFileReadError::Invalid("node"))?;
+            previous = before.map_or(previous, index_of);
+            at = child.at;
+        }
+        let mut leaf = walk.node(at)?;
+        // The last operation of the tag in the range, if the next leaf may have more.
+        let mut unfinished = None;
+        while let Some(index) = leaf.next_operation()? {
+            match start.subject_of(&leaf.subject) {
+                Some(_) if index < range.first => {}
+                Some(subject) if index <= range.last => {
+                    take(index, subject);
+                    unfinished = Some(index);
+                }
+                None if *leaf.subject < *start.prefix() => {}
+                _ => {
+                    unfinished = None;
+                    break;
+                }
+            }
+        }
+        Ok(match range.direction {
+            LogSearchDirection::Forward => unfinished.unwrap_or(range.last),
+            LogSearchDirection::Backward => previous.map_or(range.first, |it| {
+                it.saturating_add(1).clamp(range.first, range.last)
+            }),
+        })
     }
 
     pub(in crate::subjects) fn list(&self, page: &mut SubjectListPage) -> Result<(), IndexFileReadError> {

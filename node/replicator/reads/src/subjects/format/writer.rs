@@ -8,7 +8,7 @@ use raftlog_time::UnixMicros;
 use super::bloom::BloomFilter;
 use super::node::{BTreeChildRef, BTreeNodeBuilder};
 use super::{CHECKSUM_BYTES, IndexBlockExtent, IndexFileCoverage, IndexFileFooter, checksum};
-use crate::subjects::schedule_keys::is_second_key;
+use crate::subjects::tag_keys::filtered_text;
 
 /// A file that is being written.
 pub(in crate::subjects) struct IndexFileWriter<W> {
@@ -19,7 +19,7 @@ pub(in crate::subjects) struct IndexFileWriter<W> {
     levels: Vec<BTreeNodeBuilder>,
     filter: BloomFilter,
     subjects: u64,
-    /// The subject of the last entry.
+    /// The last text that was added to the filter.
     subject: Vec<u8>,
 }
 
@@ -44,10 +44,10 @@ impl<W: Write> IndexFileWriter<W> {
         index: OperationIndex,
         time: Option<UnixMicros>,
     ) -> io::Result<()> {
-        if subject != self.subject && !is_second_key(subject) {
-            self.filter.add(subject);
+        if let Some(text) = filtered_text(subject).filter(|text| *text != self.subject) {
+            self.filter.add(text);
             self.subjects += 1;
-            subject.clone_into(&mut self.subject);
+            text.clone_into(&mut self.subject);
         }
         self.levels[0].add_operation(subject, index, time);
         let mut level = 0;

@@ -115,7 +115,7 @@ fn read_returns_all_that_is_kept_and_misses_nothing_silently() {
             let matches = (from..=to).filter(|index| {
                 filter
                     .as_ref()
-                    .is_none_or(|it| it.matches(subject(*index).as_bytes()))
+                    .is_none_or(|it| it.matches_subject(subject(*index).as_bytes()))
             });
             let (mut kept, expired): (Vec<_>, Vec<_>) = matches.partition(is_kept);
             let guard = ExpiredReadGuard::new(policy, filter.clone(), OperationIndex(from), reader.cutoffs());

@@ -15,7 +15,7 @@ use crate::subjects::format::{
 };
 use crate::subjects::range::NearestSubjectMatchCollector;
 use crate::subjects::table::SubjectMemtable;
-use crate::subjects::{IndexSearchResult, LogSearchDirection, LogSearchRange, SubjectFilter};
+use crate::subjects::{IndexSearchResult, LogSearchDirection, LogSearchRange, OperationFilter};
 
 /// A file, and the number of reads.
 pub(super) struct ReadCountingIndexFile<'a>(pub(super) &'a [u8], pub(super) &'a Cell<usize>);
@@ -39,16 +39,14 @@ fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<LogOperation>, Ve
     let first = table.first;
     let last = table.last;
     let mut writer = IndexFileWriter::new(Vec::new(), IndexFileCoverage { first, last }, table.subjects());
-    for (subject, entry) in table.entries() {
-        writer.add(subject, entry.index, entry.time).unwrap();
-    }
+    table.write_to(&mut writer).unwrap();
     (log, writer.finish().unwrap())
 }
 
 /// Returns the result, and the number of blocks that were read after the footer.
 fn search(
     file: &[u8],
-    filter: &SubjectFilter,
+    filter: &OperationFilter,
     range: LogSearchRange,
     count: usize,
 ) -> Result<(IndexSearchResult, usize), IndexFileReadError> {

@@ -246,7 +246,7 @@ impl SubjectIndexFixture {
         if self.published.first_subject.borrow().is_none()
             && let Some(found) = log.operations[before..]
                 .iter()
-                .find(|it| !it.subject().is_empty())
+                .find(|it| !it.subject().is_empty() || !it.tags().is_empty())
         {
             self.published.first_subject.send_replace(Some(found.index));
         }

@@ -16,8 +16,8 @@ use raftlog_time::UnixMicros;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::filter::InvalidSubjectFilter;
-use super::{IndexSearchResult, LogSearchDirection, LogSearchRange, SubjectFilter};
+use super::{IndexSearchResult, LogSearchDirection, LogSearchRange, OperationFilter};
+use raftlog_model::attributes::InvalidOperationFilter;
 
 /// Appends an operation of level 3. Its hashes are random, so no two logs have the same.
 fn append(log: &mut Vec<LogOperation>, subject: &str, random: &mut ChaCha8Rng) {
@@ -47,9 +47,9 @@ fn any_subject(random: &mut ChaCha8Rng) -> String {
     }
 }
 
-fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<SubjectFilter>, InvalidSubjectFilter> {
+fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<OperationFilter>, InvalidOperationFilter> {
     let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
-    SubjectFilter::new(&owned(subjects), &owned(prefixes))
+    OperationFilter::new(&owned(subjects), &owned(prefixes))
 }
 
 /// A search, and the matches that it should find.
@@ -91,8 +91,8 @@ impl IndexSearchCase {
         }
     }
 
-    fn filter(&self) -> SubjectFilter {
-        SubjectFilter::new(&self.subjects, &self.prefixes)
+    fn filter(&self) -> OperationFilter {
+        OperationFilter::new(&self.subjects, &self.prefixes)
             .unwrap()
             .unwrap()
     }
@@ -113,7 +113,11 @@ impl IndexSearchCase {
             let subject = log[usize::try_from(index.0).unwrap() - 1].subject();
             let matches = self.subjects.iter().any(|it| it == subject)
                 || self.prefixes.iter().any(|prefix| subject.starts_with(prefix));
-            assert_eq!(filter.matches(subject.as_bytes()), matches, "{self:?}: {subject}");
+            assert_eq!(
+                filter.matches_subject(subject.as_bytes()),
+                matches,
+                "{self:?}: {subject}"
+            );
             expected.extend(matches.then_some(index));
         }
         if self.range.direction == LogSearchDirection::Backward {
@@ -131,10 +135,13 @@ fn filters_have_limits() {
     assert!(filter(&["a"; 32], &["$"; 32]).is_ok());
     assert_eq!(
         filter(&["a"; 32], &["b"; 33]),
-        Err(InvalidSubjectFilter::TooMany(65))
+        Err(InvalidOperationFilter::TooMany(65))
     );
-    assert_eq!(filter(&["a"], &[""]), Err(InvalidSubjectFilter::Empty));
+    assert_eq!(filter(&["a"], &[""]), Err(InvalidOperationFilter::Empty));
     for text in ["a\n", &"a".repeat(257)] {
-        assert!(matches!(filter(&[text], &[]), Err(InvalidSubjectFilter::Text(_))));
+        assert!(matches!(
+            filter(&[text], &[]),
+            Err(InvalidOperationFilter::Text(_))
+        ));
     }
 }

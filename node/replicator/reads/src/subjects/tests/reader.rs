@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use super::lifetimes::{MockLogState, SubjectIndexFixture, run_process, subjects};
 use super::{IndexSearchCase, append};
 use crate::committed::LogReadError;
-use crate::subjects::SubjectFilter;
+use crate::subjects::OperationFilter;
 
 /// Compares random counts with the operations themselves.
 async fn check_counts(
@@ -33,7 +33,10 @@ async fn check_counts(
                 count += matches;
             }
             let is_match = |subject: &str| {
-                !subject.is_empty() && filter.as_ref().is_none_or(|it| it.matches(subject.as_bytes()))
+                !subject.is_empty()
+                    && filter
+                        .as_ref()
+                        .is_none_or(|it| it.matches_subject(subject.as_bytes()))
             };
             let log = process.log.lock().unwrap();
             let within = log.operations.iter().filter(|it| (from..=to).contains(&it.index));
@@ -62,7 +65,7 @@ fn counts_read_the_log_only_in_gaps() {
 
         process.drop_through(100);
         let reader = process.reader();
-        let hot = SubjectFilter::new(&["hot".into()], &[]).unwrap();
+        let hot = OperationFilter::new(&["hot".into()], &[]).unwrap();
         let counted = reader.count_subjects(hot.as_ref(), OperationIndex(100), OperationIndex(200));
         assert!(matches!(counted.await, Err(LogReadError::Dropped { first, .. }) if first.0 == 101));
         check_counts(process, [(101, 4_500); 4].into_iter(), random).await;

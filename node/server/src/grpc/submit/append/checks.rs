@@ -4,10 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_access::CallerIdentity;
-use raftlog_application::proposal::CONDITIONS_MAX;
-use raftlog_core::{AppendCondition, Proposal};
-use raftlog_model::attributes::{EncodedSubjectAndHeaders, check_subject};
-use raftlog_model::ids::OperationIndex;
+use raftlog_core::Proposal;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
 use raftlog_model::submission::{
     ClientSessionSequence, InvalidSubmissionOperations, OPERATIONS_MAX, SubmissionOperations,
 };
@@ -18,6 +16,7 @@ use raftlog_replicate_log::schedule::{
 };
 use tonic::Status;
 
+use super::conditions::CheckedConditions;
 use super::{execution, key};
 use crate::grpc::operation::{self, invalid, unshared};
 
@@ -53,15 +52,22 @@ pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
             further += PART_BYTES * (1 + operation.headers.len());
             further += MAP_BYTES * usize::from(!operation.headers.is_empty());
         }
-        let conditions = submission
-            .conditions
-            .iter()
-            .map(|condition| PART_BYTES + condition.subject.len());
+        let conditions = submission.conditions.iter().map(|condition| {
+            let lists = condition
+                .subjects
+                .iter()
+                .chain(&condition.prefixes)
+                .chain(&condition.tags);
+            lists
+                .chain([&condition.subject])
+                .map(|text| PART_BYTES + text.len())
+                .sum::<usize>()
+        });
         further += submission.idempotency_key.len() + conditions.sum::<usize>();
     }
     if bytes > APPEND_BYTES_MAX {
         return Err(invalid(format!(
-            "the request has {bytes} bytes of data, subjects and headers; the maximum is {APPEND_BYTES_MAX}: send several requests"
+            "the request has {bytes} bytes of data, subjects, tags and headers; the maximum is {APPEND_BYTES_MAX}: send several requests"
         )));
     }
     if request.wait_for() == v1::WaitFor::Executed {
@@ -100,7 +106,7 @@ impl<'a> SubmissionValidator<'a> {
     /// The proposal for the core, without its ID and submitter.
     pub(crate) fn checked(&mut self, submission: v1::AppendSubmission) -> Result<Proposal, Status> {
         self.check_idempotency(&submission)?;
-        let conditions = conditions(submission.conditions)?;
+        let conditions = CheckedConditions::new(submission.conditions)?;
         let operations = self.operations(submission.operations)?;
         let key = Some(&submission.idempotency_key)
             .filter(|key| !key.is_empty())
@@ -119,7 +125,8 @@ impl<'a> SubmissionValidator<'a> {
             });
         Ok(Proposal {
             operations: Some(operations),
-            conditions,
+            conditions: conditions.of_subjects,
+            filter_conditions: conditions.of_filters,
             session,
             key,
             untraced_content: untraced.as_ref().map(key::content),
@@ -171,9 +178,8 @@ impl<'a> SubmissionValidator<'a> {
                     "subjects that begin with '{RESERVED_SUBJECT_PREFIX}' are reserved"
                 )));
             }
-            let headers = operation.headers.iter().map(|(name, value)| (&**name, &**value));
-            let envelope =
-                EncodedSubjectAndHeaders::new(&operation.subject, headers).map_err(|why| fault(&why))?;
+            let envelope = EncodedSubjectAndHeaders::of_request(&operation.subject, &operation.headers)
+                .map_err(|why| fault(&why))?;
             // Only a plain operation keeps its own buffer in the log. `SubmissionOperations::new` copies all others into their encoding.
             let is_plain = count == 1 && envelope.is_empty();
             let data = if is_plain {
@@ -194,29 +200,6 @@ impl<'a> SubmissionValidator<'a> {
         self.parts.push((checked.envelope, checked.data));
         Ok(())
     }
-}
-
-fn conditions(conditions: Vec<v1::Condition>) -> Result<Vec<AppendCondition>, Status> {
-    let count = conditions.len();
-    if count > CONDITIONS_MAX {
-        return Err(invalid(format!(
-            "the submission has {count} conditions; the maximum is {CONDITIONS_MAX}"
-        )));
-    }
-    for (condition, number) in conditions.iter().zip(1..) {
-        if condition.subject.is_empty() {
-            return Err(invalid(format!(
-                "condition {number} of the submission needs a subject"
-            )));
-        }
-        check_subject(&condition.subject)
-            .map_err(|why| invalid(format!("condition {number} of the submission is invalid: {why}")))?;
-    }
-    let conditions = conditions.into_iter().map(|condition| AppendCondition {
-        subject: condition.subject,
-        unchanged_since: OperationIndex(condition.unchanged_since),
-    });
-    Ok(conditions.collect())
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! `Append`: independent submissions, each with an outcome of its own. The call itself only fails for a reason that concerns all of them.
 //!
-//! `checks` validates them, with `key` for idempotency keys. `execution` waits for results. `schedules` adds the steps for schedules.
+//! `checks` validates them, with `conditions`, and `key` for idempotency keys. `execution` waits for results. `schedules` adds the steps for schedules.
 
 pub(crate) mod checks;
+mod conditions;
 mod execution;
 mod key;
 pub(crate) mod schedules;
