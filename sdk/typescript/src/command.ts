@@ -26,6 +26,8 @@ export interface CommandResult {
   operations: NewOperation[];
   /** Null if the function has returned none. */
   appended: Appended | null;
+  /** The operations from which it has decided last. */
+  seen: Operation[];
 }
 
 /** The calls of a client that a command makes. */
@@ -103,11 +105,12 @@ export async function command(log: Log, target: string | Filter, decide: Decider
       continue;
     }
     const operations = toOperations(await decide([...seen.operations]), onlySubject(filter));
-    if (operations.length === 0) return { operations, appended: null };
+    const decided = { operations, seen: seen.operations };
+    if (operations.length === 0) return { ...decided, appended: null };
     if (now() >= lastStart) break;
     try {
       const condition = { ...filter, unchangedSince: seen.searchedThrough };
-      return { operations, appended: await log.append(operations, { ...options, ...inTime, conditions: [condition] }) };
+      return { ...decided, appended: await log.append(operations, { ...options, ...inTime, conditions: [condition] }) };
     } catch (error) {
       if (!isConflict(error)) throw error;
       conflict = error;

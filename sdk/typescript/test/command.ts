@@ -53,7 +53,7 @@ await test("a command reads only what is new after a conflict, and all once that
     seen.push(operations.splice(0).map(({ index }) => index));
     return enrol(operations);
   }, {}, PATIENCE);
-  assert.deepEqual(result, { operations: [{ data: "enrolled" }], appended: APPENDED });
+  assert.deepEqual(result, { operations: [{ data: "enrolled" }], appended: APPENDED, seen: history([12], 13).operations });
   assert.deepEqual(seen, [[2], [2, 6], [6, 9], [12]]);
   assert.deepEqual(log.selections, [COURSE, { ...COURSE, ...expiry, from: 6 }, COURSE, { ...COURSE, from: 11 }, COURSE]);
   assert.deepEqual(log.conditions, [5, 8, 10, 13].map((unchangedSince) => ({ ...COURSE, unchangedSince })));

@@ -66,7 +66,7 @@ final class CommandCall {
       }
       List<NewOperation> operations = withSubject(decider.decide(seen.operations()));
       if (operations.isEmpty()) {
-        return new CommandResult(operations, Optional.empty());
+        return new CommandResult(operations, Optional.empty(), seen.operations());
       }
       if (lastStart.hasPassed()) {
         break;
@@ -74,7 +74,8 @@ final class CommandCall {
       Append.Builder append =
           options.toAppend().addAll(operations).unchangedSince(selection, seen.searchedThrough());
       try {
-        return new CommandResult(operations, Optional.of(log.append(append.build(), deadline)));
+        Appended appended = log.append(append.build(), deadline);
+        return new CommandResult(operations, Optional.of(appended), seen.operations());
       } catch (AppendException error) {
         // After an unknown outcome, another attempt could append a second time.
         if (error.outcome() != AppendException.Outcome.NOT_APPENDED

@@ -8,10 +8,13 @@ import java.util.Optional;
  *
  * @param operations the operations that were appended
  * @param appended their place in the log; empty if the function has returned none
+ * @param seen the operations from which it has decided last
  */
-public record CommandResult(List<NewOperation> operations, Optional<Appended> appended) {
-  /** Copies the list. */
+public record CommandResult(
+    List<NewOperation> operations, Optional<Appended> appended, List<Operation> seen) {
+  /** Copies the lists. */
   public CommandResult {
     operations = List.copyOf(operations);
+    seen = List.copyOf(seen);
   }
 }

@@ -99,7 +99,8 @@ class CommandTest {
               seen.add(operations.stream().map(Operation::index).toList());
               return ENROLLED;
             });
-    assertEquals(new CommandResult(ENROLLED, Optional.of(APPENDED)), result);
+    List<Operation> last = history(13, 12).orElseThrow().operations();
+    assertEquals(new CommandResult(ENROLLED, Optional.of(APPENDED), last), result);
     assertEquals(List.of(List.of(2L), List.of(2L, 6L), List.of(6L, 9L), List.of(12L)), seen);
     assertEquals(List.of(COURSE, courseFrom(6), COURSE, courseFrom(11), COURSE), log.selections);
     assertEquals(
