@@ -35,12 +35,12 @@ pub(crate) const OPENAPI: &str = include_str!("openapi.json");
 const INDEX: &str = "\
 This is a node of the Raft Log Replicator. This port serves gRPC, and these requests:
 
-POST /v1/operations        append the body; ?subject=S&unchanged_since=N&wait=executed
+POST /v1/operations        append the body; ?subject=S&tag=T&unchanged_since=N&wait=executed
 POST /v1/submissions       append several operations as a whole, in JSON
 POST /v1/appends           append many independent submissions: {\"submissions\": [...]}
 POST /v1/sessions          open a session, in which these can be repeated
 POST /v1/cloudevents       append a CloudEvent, in binary or structured mode
-GET  /v1/operations        read them; ?from=N&since=TIME&subject=S&prefix=P, and follow=true or page=true
+GET  /v1/operations        read them; ?from=N&since=TIME&until=TIME&subject=S&prefix=P&tags=A,B, and follow=true or page=true
 GET  /v1/operations/INDEX  the bytes of one operation
 POST /v1/reads             read many subjects, each by itself: {\"reads\": [{\"subjects\": [S]}]}
 GET  /v1/subjects          list the subjects with their latest operations; ?prefix=P&after=S&data=true

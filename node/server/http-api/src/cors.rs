@@ -106,7 +106,7 @@ pub(crate) fn add_cors_headers(origin: HeaderValue, headers: &mut HeaderMap) {
         (
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
             "Raftlog-Index, Raftlog-Searched-Through, Raftlog-Submission-Continues, Retry-After, Raftlog-Erased, Raftlog-Expired-Through, \
-             Raftlog-Expiry-Checksum",
+             Raftlog-Expiry-Checksum, Raftlog-Tags",
         ),
         (header::VARY, "Origin"),
     ] {

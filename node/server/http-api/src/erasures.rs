@@ -1,5 +1,6 @@
 //! `POST /v1/erasures` and `GET /v1/erasures/INDEX`.
 
+use std::mem;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
@@ -16,6 +17,7 @@ use crate::json::UserTimestamp;
 use crate::model::endpoints::{ERASE_OPERATIONS, GET_ERASURE};
 use crate::model::erasures::{CommittedErasureJson, ErasureProgressJson, MemberErasureProgressJson};
 use crate::model::parameters;
+use crate::model::tags::TagFilterJson;
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
 
@@ -52,7 +54,7 @@ fn parse(body: Bytes) -> Result<v1::EraseRequest, HttpProblem> {
         UserTimestamp::parse(&text)
             .ok_or_else(|| HttpProblem::invalid("before has to be a time such as 2026-01-31T12:00:00Z"))
     });
-    Ok(v1::EraseRequest {
+    let mut request = v1::EraseRequest {
         subjects: selection.subjects.unwrap_or_default().0,
         prefixes: selection.prefixes.unwrap_or_default().0,
         indexes: selection.indexes.unwrap_or_default().0,
@@ -61,8 +63,26 @@ fn parse(body: Bytes) -> Result<v1::EraseRequest, HttpProblem> {
         dry_run: false,
         force: selection.force.unwrap_or(false),
         ignore_original_time: selection.ignore_original_time.unwrap_or(false),
-        tagged: Default::default(),
-    })
+        tagged: None,
+    };
+    let Some(TagFilterJson(tags)) = selection.tags else {
+        return Ok(request);
+    };
+    // Without tags, the subjects and prefixes would be erased whole.
+    if tags.is_empty() {
+        return Err(HttpProblem::invalid(
+            "the list of tags is empty: give at least one alternative, or leave it out",
+        ));
+    }
+    if !request.indexes.is_empty() {
+        return Err(HttpProblem::invalid("give tags or indexes, not both"));
+    }
+    request.tagged = Some(v1::TaggedErasureSelection {
+        tags,
+        subjects: mem::take(&mut request.subjects),
+        prefixes: mem::take(&mut request.prefixes),
+    });
+    Ok(request)
 }
 
 pub(crate) async fn progress(
@@ -119,5 +139,32 @@ fn client<'a>(pass: &'a AccessPermit, request: &'a Parts, route: &'a str) -> Htt
         address: address(request),
         request,
         route,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_take_the_other_lists_along_and_never_vanish() {
+        let valid = r#"{"prefixes":["p/"],"subjects":["s"],"tags":[["b","a"]],"through":7}"#;
+        let expected = v1::EraseRequest {
+            tagged: Some(v1::TaggedErasureSelection {
+                tags: vec!["a,b".into()],
+                subjects: vec!["s".into()],
+                prefixes: vec!["p/".into()],
+            }),
+            through: 7,
+            ..Default::default()
+        };
+        assert_eq!(parse(valid.into()).unwrap(), expected);
+        for (from, to) in [
+            (r#"["b","a"]"#, ""),
+            (r#""b","a""#, ""),
+            ("7", r#"7,"indexes":[1]"#),
+        ] {
+            assert!(parse(valid.replacen(from, to, 1).into()).is_err(), "{from}");
+        }
     }
 }

@@ -52,14 +52,15 @@ pub(super) fn declare(name: String, query: &UrlQueryParameters<'_>, body: Bytes)
         owner: given.owner,
         attempt_timeout_milliseconds: given.attempt_timeout.map(|it| it.0),
         delay_milliseconds: given.delay.map(|it| it.0),
-        tags: Default::default(),
+        tags: given.tags.map(|it| v1::ConsumerTags { alternatives: it.0 }),
     };
     Ok(Call::Declare(v1::DeclareConsumerRequest {
         name,
+        // The service moves the name here if it forwards a declaration with tags.
+        guarded_name: String::new(),
         settings: Some(settings),
         update: parameters::UPDATE.get(query)? || given.update == Some(true),
         worker: String::new(),
-        guarded_name: Default::default(),
     }))
 }
 

@@ -108,6 +108,7 @@ impl<'a> ConsumerJson<'a> {
         let settings = consumer.settings.as_ref().unwrap_or(&NO_SETTINGS);
         let status = consumer.status.unwrap_or_default();
         let causes = consumer.causes.as_ref();
+        let alternatives = settings.tags.iter().flat_map(|tags| &tags.alternatives);
         let order = match settings.order() {
             v1::ConsumerOrder::Log => "log",
             v1::ConsumerOrder::Subject | v1::ConsumerOrder::Unspecified => "subject",
@@ -174,6 +175,7 @@ impl<'a> ConsumerJson<'a> {
             requested_delay: status.requested_delay_milliseconds.map(DurationJson),
             paused: status.paused,
             queue: consumer.queue.as_ref().map(ConsumerSubjectProgressJson::of),
+            tags: alternatives.map(|tags| tags.split(',').collect()).collect(),
         }
     }
 }

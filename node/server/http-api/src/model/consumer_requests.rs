@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::consumer_values::{ConsumerStartJson, DurationJson, LeaseLimitJson, RateLimitJson};
 use super::filter::FilterList;
+use super::tags::TagFilterJson;
 #[cfg(test)]
 use crate::openapi::schemas;
 use crate::parameters::typed::ApiEnumValues;
@@ -76,6 +77,8 @@ pub(crate) struct DeclareConsumerBody {
     pub(crate) owner: Option<String>,
     /// As the parameter.
     pub(crate) update: Option<bool>,
+    /// Of the operations in the filter, only those that match these tags. They cannot be changed.
+    pub(crate) tags: Option<TagFilterJson>,
 }
 
 /// The options of a pull. subjects and prefixes are the filter that the worker has declared, as in `ConsumerSettings`. It gets only

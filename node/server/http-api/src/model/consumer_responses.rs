@@ -115,6 +115,9 @@ pub struct ConsumerJson<'a> {
     pub(crate) paused: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) queue: Option<ConsumerSubjectProgressJson<'a>>,
+    /// The alternatives of tags, of which an operation has to match one; absent if the consumer has none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tags: Vec<Vec<&'a str>>,
 }
 
 /// Entries of the filter of a consumer.

@@ -33,6 +33,7 @@ pub(crate) const EXPIRED_THROUGH_HEADER: &str = "raftlog-expired-through";
 pub(crate) const EXPIRY_CHECKSUM_HEADER: &str = "raftlog-expiry-checksum";
 pub(crate) const ERASED_HEADER: &str = "raftlog-erased";
 pub(crate) const SUBMISSION_CONTINUES_HEADER: &str = "raftlog-submission-continues";
+pub(crate) const TAGS_RESPONSE_HEADER: &str = "raftlog-tags";
 
 pub(crate) static APPEND_OPERATION: TypedApiRoute<RawBytesBody, AppendedOperationJson<'static>> =
     TypedApiRoute::new(ApiRoute {
@@ -47,6 +48,7 @@ pub(crate) static APPEND_OPERATION: TypedApiRoute<RawBytesBody, AppendedOperatio
             &parameters::IDEMPOTENCY_KEY,
             &parameters::KEEP_CONTENT_TYPE,
             &parameters::KEEP_TRACE_CONTEXT,
+            &parameters::NEW_TAGS,
         ],
         body_max: OPERATION_BYTES_MAX,
     });
@@ -71,6 +73,8 @@ pub(crate) static READ_OPERATIONS: TypedApiRoute<(), OperationPageJson<'static>>
             &parameters::SKIP_EXPIRED,
             &parameters::EXPIRED_THROUGH,
             &parameters::EXPIRY_CHECKSUM,
+            &parameters::READ_TAGS,
+            &parameters::UNTIL,
         ],
         body_max: 0,
     });
@@ -139,6 +143,7 @@ pub(crate) static APPEND_CLOUD_EVENT: TypedApiRoute<CloudEventBody, AppendedOper
             &parameters::WAIT_FOR,
             &parameters::TIMEOUT,
             &parameters::KEEP_TRACE_CONTEXT,
+            &parameters::NEW_TAGS,
         ],
         body_max: MESSAGE_BYTES_MAX,
     });
@@ -174,6 +179,7 @@ pub(crate) static SET_SCHEDULE: TypedApiRoute<RawBytesBody, ScheduleReceiptJson>
             &parameters::IDEMPOTENCY_KEY,
             &parameters::KEEP_CONTENT_TYPE,
             &parameters::KEEP_TRACE_CONTEXT,
+            &parameters::NEW_TAGS,
         ],
         body_max: OPERATION_BYTES_MAX,
     });

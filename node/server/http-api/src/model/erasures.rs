@@ -5,11 +5,13 @@ use raftlog_proto::ERASURE_ENTRIES_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::tags::TagFilterJson;
 #[cfg(test)]
 use crate::openapi::schemas;
 use crate::strict::BoundedJsonArray;
 
-/// Selects the operations that match any of 1 to 1,000 subjects, prefixes and indexes. No text may begin with $.
+/// Selects the operations that match any of 1 to 1,000 subjects, prefixes and indexes, or that match tags. No subject or prefix may
+/// begin with $.
 #[derive(Deserialize)]
 // A misspelled field must not widen an erasure.
 #[serde(deny_unknown_fields)]
@@ -31,6 +33,8 @@ pub(crate) struct EraseRequestBody {
     pub(crate) force: Option<bool>,
     /// Do not search the operations after before for an earlier original-time.
     pub(crate) ignore_original_time: Option<bool>,
+    /// At least one alternative. With subjects or prefixes, both parts have to match. Not together with indexes.
+    pub(crate) tags: Option<TagFilterJson>,
 }
 
 /// An erasure that is committed.

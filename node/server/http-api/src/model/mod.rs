@@ -19,3 +19,4 @@ pub(crate) mod route;
 pub(crate) mod schedules;
 pub(crate) mod status;
 pub(crate) mod submissions;
+pub(crate) mod tags;

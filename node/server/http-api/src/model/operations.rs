@@ -44,6 +44,9 @@ pub(crate) struct LoggedOperationJson<'a> {
     /// true if the next operation of the log belongs to the same submission; otherwise absent.
     #[serde(skip_serializing_if = "Not::not")]
     submission_continues: bool,
+    /// In byte order; absent without tags. A tombstone keeps them.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    tags: &'a [String],
 }
 
 impl<'a> LoggedOperationJson<'a> {
@@ -69,6 +72,7 @@ impl<'a> LoggedOperationJson<'a> {
             data_base64,
             erased: operation.erased,
             submission_continues: operation.submission_continues,
+            tags: &operation.tags,
         }
     }
 

@@ -5,7 +5,7 @@ use raftlog_proto::v1;
 use crate::parameters::typed::{
     ApiEnumValues, ApiParameter, DelayApiParameter, EnumApiParameter, FlagParameter, IntegerApiParameter,
     OperationIndexApiParameter, PullWaitApiParameter, ScheduleIdApiParameter, SubjectFilterApiParameter,
-    TextParameter, TimeoutApiParameter, TimestampApiParameter,
+    TagFilterApiParameter, TagsApiParameter, TextParameter, TimeoutApiParameter, TimestampApiParameter,
 };
 
 const WAIT_STAGES: ApiEnumValues<v1::WaitFor> = ApiEnumValues(&[
@@ -40,11 +40,17 @@ pub(crate) const NEW_SUBJECT: ApiParameter<TextParameter> = ApiParameter::query(
     "The subject of the operation.",
 );
 
+pub(crate) const NEW_TAGS: ApiParameter<TagsApiParameter> = ApiParameter::query(
+    "tag",
+    TagsApiParameter,
+    "The tags of the operation. The parameter is repeated for each.",
+);
+
 pub(crate) const UNCHANGED_SINCE: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "unchanged_since",
     IntegerApiParameter::at_least(0),
     "Append only if no operation with the subject has a higher index; 0: if the subject was never \
-     used. Needs subject.",
+     used. Needs subject. A condition on tags needs POST /v1/submissions.",
 );
 
 pub(crate) const WAIT_FOR: ApiParameter<EnumApiParameter<v1::WaitFor>> = ApiParameter::query(
@@ -113,6 +119,13 @@ pub(crate) const READ_PREFIXES: ApiParameter<SubjectFilterApiParameter> = ApiPar
     "Only operations whose subject begins with one of these, or is one of the subjects.",
 );
 
+pub(crate) const READ_TAGS: ApiParameter<TagFilterApiParameter> = ApiParameter::query(
+    "tags",
+    TagFilterApiParameter,
+    "Only operations that have all tags of any of these alternatives: tags=a,b&tags=c selects those \
+     with both a and b, and those with c. With subject or prefix, both parts have to match.",
+);
+
 pub(crate) const FOLLOW: ApiParameter<FlagParameter> = ApiParameter::query(
     "follow",
     FlagParameter,
@@ -151,6 +164,13 @@ pub(crate) const SINCE: ApiParameter<TimestampApiParameter> = ApiParameter::quer
     TimestampApiParameter,
     "Begin with the first operation at or after this time, but not before from. If there is none \
      yet, begin with the next operation.",
+);
+
+pub(crate) const UNTIL: ApiParameter<TimestampApiParameter> = ApiParameter::query(
+    "until",
+    TimestampApiParameter,
+    "End before the first operation at or after this time. Not together with follow or server-sent \
+     events.",
 );
 
 pub(crate) const LAST_EVENT_ID: ApiParameter<TextParameter> = ApiParameter::header(

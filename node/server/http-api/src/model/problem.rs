@@ -24,7 +24,7 @@ pub(crate) struct HttpProblemDetailsJson<'a> {
     /// Only for submissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) appended: Option<FailedAppendOutcome>,
-    /// With `CONDITION_FAILED`.
+    /// With `CONDITION_FAILED`: the subject of the operation at index. It is empty if that has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "String"))]
     pub(crate) subject: Option<Value>,

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::operations::LoggedOperationJson;
 #[cfg(test)]
 use super::problem::HttpProblemDetailsJson;
+use super::tags::TagFilterJson;
 use crate::strict::{BoundedJsonArray, UnparsedJsonItem};
 
 /// Independent reads.
@@ -23,13 +24,12 @@ pub(crate) struct ReadsRequestBody {
     pub(crate) reads: BoundedJsonArray<UnparsedJsonItem<ListedReadJson>, LOADS_MAX>,
 }
 
-/// A read of exact subjects. The other fields are the parameters of GET /v1/operations with the same names.
+/// A read of exact subjects, or of tags. The fields mean the same as the parameters of GET /v1/operations.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "ListedRead"))]
 pub(crate) struct ListedReadJson {
-    #[cfg_attr(test, schemars(length(min = 1)))]
-    pub(crate) subjects: BoundedJsonArray<String, FILTERS_MAX>,
+    pub(crate) subjects: Option<BoundedJsonArray<String, FILTERS_MAX>>,
     pub(crate) from: Option<u64>,
     #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) to: Option<u64>,
@@ -41,6 +41,9 @@ pub(crate) struct ListedReadJson {
     pub(crate) skip_expired: Option<bool>,
     pub(crate) expired_through: Option<u64>,
     pub(crate) expiry_checksum: Option<u64>,
+    /// Only together with tags.
+    pub(crate) prefixes: Option<BoundedJsonArray<String, FILTERS_MAX>>,
+    pub(crate) tags: Option<TagFilterJson>,
 }
 
 /// The response to independent reads.

@@ -1,11 +1,13 @@
 //! The requests that append, and their responses.
 
+use raftlog_proto::FILTERS_MAX;
 #[cfg(test)]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::schedules::ScheduleChangeJson;
+use super::tags::{TagFilterJson, TagListJson};
 use crate::json::{Base64Json, TimestampJson};
 #[cfg(test)]
 use crate::openapi::schemas;
@@ -46,16 +48,27 @@ pub(crate) struct NewOperationJson {
     pub(crate) schedule: Option<StrictJsonObject<ScheduleChangeJson>>,
     /// Only in POST /v1/appends with attachments: the position of the attachment that has the data, from 0 on.
     pub(crate) data_attachment: Option<usize>,
+    /// Their order and repetitions do not matter. With schedule, they are those of the future operation.
+    pub(crate) tags: Option<TagListJson>,
 }
 
-/// Holds if no operation with the subject has an index above `unchanged_since`.
+/// Holds if no operation that it selects has an index above `unchanged_since`. It has one of three: subject; or any of subjects, prefixes
+/// and tags, which select as in a read; or all. The conditions of a submission have up to 64 subjects and prefixes in their lists, and up
+/// to 64 alternatives of tags.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "Condition"))]
 pub(crate) struct AppendConditionJson {
-    #[cfg_attr(test, schemars(with = "schemas::SubjectTextSchema", length(min = 1)))]
-    pub(crate) subject: String,
+    #[cfg_attr(test, schemars(with = "Option<schemas::SubjectTextSchema>", length(min = 1)))]
+    pub(crate) subject: Option<String>,
     pub(crate) unchanged_since: u64,
+    #[cfg_attr(test, schemars(inner(length(min = 1))))]
+    pub(crate) subjects: Option<BoundedJsonArray<String, FILTERS_MAX>>,
+    #[cfg_attr(test, schemars(inner(length(min = 1))))]
+    pub(crate) prefixes: Option<BoundedJsonArray<String, FILTERS_MAX>>,
+    pub(crate) tags: Option<TagFilterJson>,
+    /// With true, it selects whatever a read without a filter returns.
+    pub(crate) all: Option<bool>,
 }
 
 /// A CloudEvent in structured mode, whose members may have any names. The values stay text, so that the data keep their bytes.

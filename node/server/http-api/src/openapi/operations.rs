@@ -24,7 +24,7 @@ fn describe_log(api: &mut OpenApiBuilder) {
             value, becomes the header NAME of the operation. Content-Type is ignored without \
             keep_content_type.",
         )
-        .body_description("1 byte to 1 MiB, together with subject and headers.")
+        .body_description("1 byte to 1 MiB, together with subject, tags and headers.")
         .response(200, "Committed, and with wait=executed also executed.")
         .response(202, "Committed, but not executed. Do not submit it again.")
         .problems(&[
@@ -75,11 +75,15 @@ fn describe_log(api: &mut OpenApiBuilder) {
             endpoints::SUBMISSION_CONTINUES_HEADER,
             "true if the next operation of the log belongs to the same submission; otherwise absent.",
         )
+        .header::<String>(
+            endpoints::TAGS_RESPONSE_HEADER,
+            "The tags of the operation, joined by commas and percent-encoded; absent without tags.",
+        )
         .problems(&[problems::NOT_COMMITTED, problems::GONE, problems::UNAVAILABLE]);
     api.operation(&endpoints::APPEND_SUBMISSION, "appendSubmission")
         .summary("Append several operations as a whole, on conditions")
         .description("Needs the permission submit.")
-        .body_description("At most 1 MiB of data, subjects and headers, in at most 8 MiB of JSON.")
+        .body_description("At most 1 MiB of data, subjects, tags and headers, in at most 8 MiB of JSON.")
         .response(200, "Committed, and with wait=executed also executed.")
         .response(
             202,
@@ -98,7 +102,8 @@ fn describe_log(api: &mut OpenApiBuilder) {
         .description(
             "Needs the permission submit. This describes structured mode. In binary mode, the attributes are \
             the headers ce-NAME and Content-Type, and the body is the data. subject becomes the subject of \
-            the operation, datacontenttype its header content-type, and other attributes headers of their \
+            the operation, datacontenttype its header content-type, raftlogtags its tags, which are joined by \
+            commas and add to those of the parameter tag, and other attributes headers of their \
             own names, except traceparent and tracestate. With keep_trace_context=true in the URL, these \
             two are stored too, or else the request headers of those names. source and id make the \
             idempotency key; for a dead letter of Knative, so do its data and other attributes. With the \
@@ -142,7 +147,7 @@ fn describe_log(api: &mut OpenApiBuilder) {
 
 fn describe_many(api: &mut OpenApiBuilder) {
     api.operation(&endpoints::READ_MANY, "readMany")
-        .summary("Read many subjects, each by itself")
+        .summary("Make many independent reads of subjects or tags")
         .description(
             "Needs the permission read. A read that is invalid or fails has a problem as its outcome, and \
             does not affect the others. If Accept names application/vnd.raftlog.attachments, the data \
@@ -160,7 +165,7 @@ fn describe_many(api: &mut OpenApiBuilder) {
             describes.",
         )
         .body_description(
-            "At most 4 MiB of data, subjects and headers, and 65,536 operations, headers and conditions, in \
+            "At most 4 MiB of data, subjects, tags and headers, and 65,536 operations, headers and conditions, in \
             at most 8 MiB. Each submission has at most 1 MiB.",
         )
         .response(200, "An outcome for each submission. Check each for a problem.")

@@ -6,10 +6,11 @@ use serde_json::{Value, json};
 
 use super::schemas::{self, NewSubjectSchema, SubjectTextSchema};
 use crate::model::consumer_values::DurationJson;
+use crate::model::tags::TagListJson;
 use crate::parameters::typed::{
     DelayApiParameter, EnumApiParameter, FlagParameter, IntegerApiParameter, OperationIndexApiParameter,
-    PullWaitApiParameter, ScheduleIdApiParameter, SubjectFilterApiParameter, TextParameter,
-    TimeoutApiParameter, TimestampApiParameter,
+    PullWaitApiParameter, ScheduleIdApiParameter, SubjectFilterApiParameter, TagFilterApiParameter,
+    TagsApiParameter, TextParameter, TimeoutApiParameter, TimestampApiParameter,
 };
 
 pub(crate) trait ParameterSchema: Sync {
@@ -44,6 +45,18 @@ impl ParameterSchema for TextParameter {
 impl ParameterSchema for SubjectFilterApiParameter {
     fn schema(&self, generator: &mut SchemaGenerator) -> Value {
         json!({"type": "array", "maxItems": FILTERS_MAX, "items": schemas::filter_entry(generator)})
+    }
+}
+
+impl ParameterSchema for TagsApiParameter {
+    fn schema(&self, generator: &mut SchemaGenerator) -> Value {
+        schemas::of::<TagListJson>(generator)
+    }
+}
+
+impl ParameterSchema for TagFilterApiParameter {
+    fn schema(&self, _: &mut SchemaGenerator) -> Value {
+        schemas::joined_tag_alternatives()
     }
 }
 

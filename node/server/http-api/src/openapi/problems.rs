@@ -39,7 +39,7 @@ const BODY_TOO_SLOW: OpenApiErrorResponse =
 pub(super) const CONSUMER_CONFLICT: OpenApiErrorResponse = problem(
     409,
     "ConsumerConflict",
-    "CONSUMER_DIFFERS: it has another order or filter. Or TOO_MANY_CONSUMERS.",
+    "CONSUMER_DIFFERS: it has another order, filter or tags. Or TOO_MANY_CONSUMERS.",
 );
 pub(super) const TOO_MANY_QUEUES: OpenApiErrorResponse = problem(
     409,
@@ -66,7 +66,7 @@ pub(super) const GONE: OpenApiErrorResponse = problem(
 pub(super) const CONDITION_FAILED: OpenApiErrorResponse = problem(
     412,
     "ConditionFailed",
-    "A condition failed: the operation at index has changed the subject.",
+    "A condition failed: it selects the operation at index.",
 );
 const TOO_LARGE: OpenApiErrorResponse = problem(413, "TooLarge", "The request is too large.");
 const ENCODED: OpenApiErrorResponse = problem(415, "Encoded", "The body has a Content-Encoding.");

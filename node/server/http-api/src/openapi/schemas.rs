@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use raftlog_model::attributes::{TAG_ALTERNATIVES_MAX, TAG_BYTES_MAX, TAGS_MAX};
 use raftlog_proto::{FILTERS_MAX, SUBJECT_BYTES_MAX};
 use schemars::generate::SchemaSettings;
 use schemars::transform::transform_subschemas;
@@ -13,6 +14,7 @@ use crate::model::consumer_values::{ConsumerStartJson, DurationJson};
 use crate::model::filter::FilterList;
 use crate::model::route::{OpenApiDocumentBody, RawBytesBody};
 use crate::model::submissions::{CloudEventBody, HEADERS_MAX};
+use crate::model::tags::{TagFilterJson, TagListJson};
 use crate::strict::{BoundedJsonArray, StrictJsonObject, UnparsedJsonItem};
 
 pub(crate) const CONSUMER_NAME: &str = "^[a-z0-9][a-z0-9._-]{0,127}$";
@@ -220,6 +222,46 @@ impl JsonSchema for FilterList {
         "items": filter_entry(generator),
         KEEP_NULL: true,
     }));
+}
+
+impl JsonSchema for TagListJson {
+    schema_methods!(None, |_| json_schema!({
+        "type": "array",
+        "maxItems": TAGS_MAX,
+        "items": {
+            "type": "string",
+            "minLength": 1,
+            "maxLength": TAG_BYTES_MAX,
+            "pattern": format!("^[^,{CONTROL_CHARACTERS}]*$"),
+            "description": "A tag, such as student:7: 1 to 128 bytes.",
+        },
+    }));
+}
+
+/// It is nullable, or some generated clients would send an empty list in place of none.
+impl JsonSchema for TagFilterJson {
+    schema_methods!(None, |generator| {
+        let mut alternative = of::<TagListJson>(generator);
+        alternative["minItems"] = json!(1);
+        alternative["description"] =
+            json!("An alternative, which matches the operations that have all of its tags.");
+        json_schema!({
+            "type": ["array", "null"],
+            "maxItems": TAG_ALTERNATIVES_MAX,
+            "items": alternative,
+            KEEP_NULL: true,
+        })
+    });
+}
+
+/// The alternatives of a filter in a URL.
+pub(super) fn joined_tag_alternatives() -> Value {
+    let tag = format!("[^,{CONTROL_CHARACTERS}]{{1,{TAG_BYTES_MAX}}}");
+    json!({
+        "type": "array",
+        "maxItems": TAG_ALTERNATIVES_MAX,
+        "items": {"type": "string", "pattern": format!("^{tag}(,{tag}){{0,{}}}$", TAGS_MAX - 1)},
+    })
 }
 
 impl JsonSchema for CloudEventBody {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use axum::http::Uri;
+use raftlog_model::attributes::TagFilter;
 
 use super::{UrlQueryParameters, invalid_parameter, number};
 use crate::json::UserTimestamp;
@@ -108,6 +109,24 @@ pub(crate) struct SubjectFilterApiParameter;
 impl ApiParameter<SubjectFilterApiParameter> {
     pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Vec<String> {
         query.all(self.name).map(str::to_owned).collect()
+    }
+}
+
+/// The tags of a new operation, which are not checked yet. The parameter is repeated for each.
+pub(crate) struct TagsApiParameter;
+
+impl ApiParameter<TagsApiParameter> {
+    pub(crate) fn get<'a>(&self, query: &'a UrlQueryParameters<'_>) -> Vec<&'a str> {
+        query.all(self.name).collect()
+    }
+}
+
+/// The tags of a filter. The parameter is repeated for each alternative, which has its tags joined by commas.
+pub(crate) struct TagFilterApiParameter;
+
+impl ApiParameter<TagFilterApiParameter> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<Option<TagFilter>, HttpProblem> {
+        Ok(TagFilter::parse(&query.all(self.name).collect::<Vec<_>>())?)
     }
 }
 

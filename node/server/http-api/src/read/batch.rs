@@ -1,5 +1,7 @@
 //! The operations of one message from the replicator, encoded for clients.
 
+use axum::http::HeaderValue;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::EncodedLogTailBatch;
 use raftlog_proto::v1::WatchResponse;
@@ -9,6 +11,9 @@ use super::id;
 use crate::attachments::{self, DataPlacement};
 use crate::model::operations::LoggedOperationJson;
 use crate::{events, json};
+
+/// The characters that a header has in percent-encoding, besides all that are not ASCII.
+const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum ReadResponseFormat {
@@ -46,6 +51,8 @@ pub(super) struct HttpEncodedBatch {
     pub(super) submission_continues: bool,
     /// The last operation is a tombstone.
     pub(super) is_erased: bool,
+    /// Only in the format `Data`: the tags of the last operation, if it has any.
+    pub(super) tags_header: Option<HeaderValue>,
     /// The call has sent all its matching operations up to and including this index. With a filter, it may be above the last operation.
     pub(super) searched_through: u64,
     pub(super) commit_index: u64,
@@ -121,6 +128,11 @@ impl HttpEncodedBatch {
                 .last()
                 .is_some_and(|it| it.submission_continues),
             is_erased: message.operations.last().is_some_and(|it| it.erased),
+            tags_header: message
+                .operations
+                .last()
+                .filter(|it| format == ReadResponseFormat::Data && !it.tags.is_empty())
+                .map(|it| tags_header(&it.tags)),
             searched_through: message.searched_through.unwrap_or_default(),
             commit_index: message.commit_index,
             since_index: message.since_index,
@@ -169,6 +181,11 @@ impl HttpEncodedBatch {
         let at = |position: usize| self.starts.get(position).map_or(self.text.len(), |(_, at)| *at);
         (&self.text[at(first)..at(first + count)], count as u64)
     }
+}
+
+fn tags_header(tags: &[String]) -> HeaderValue {
+    let text = utf8_percent_encode(&tags.join(","), ENCODED).to_string();
+    text.try_into().expect("it has only printable ASCII")
 }
 
 #[cfg(test)]

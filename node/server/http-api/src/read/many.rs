@@ -1,4 +1,4 @@
-//! `POST /v1/reads`: independent reads of exact subjects, in one call of `ReadMany`.
+//! `POST /v1/reads`: independent reads of exact subjects or of tags, in one call of `ReadMany`.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(crate) async fn read(
     let loading = async {
         let document = body::receive(&request.headers, body, route.body_max, &shared.body_budget).await?;
         let (items, reads) = parse(document)?;
-        // The service checks the subjects of each read.
+        // The service checks the filter of each read.
         let calls = calls(
             &shared,
             StreamSlotKind::Finite,
@@ -80,10 +80,14 @@ pub(super) fn parse(document: Bytes) -> Result<(RequestItems<()>, Vec<v1::ReadRe
 
 /// The service takes a 0 for a missing value, which would select more than the client has asked for.
 fn to_request(read: ListedReadJson) -> Result<v1::ReadRequest, HttpProblem> {
-    let BoundedJsonArray(subjects) = read.subjects;
+    let subjects = read.subjects.unwrap_or_default().0;
+    let subject_prefixes = read.prefixes.unwrap_or_default().0;
+    let tags = read.tags.unwrap_or_default().0;
     let from_index = read.from.unwrap_or_default().max(1);
-    let mistake = if subjects.is_empty() || subjects.iter().any(String::is_empty) {
-        "the read has no subject, or an empty one: give exact subjects, or use GET /v1/operations"
+    let mistake = if tags.is_empty() && (subjects.is_empty() || !subject_prefixes.is_empty()) {
+        "a read without tags has only exact subjects, and at least one: give those, or use GET /v1/operations"
+    } else if subjects.iter().chain(&subject_prefixes).any(String::is_empty) {
+        "a subject or prefix of the read is empty: leave it out"
     } else if read.to.is_some_and(|to| to < from_index) {
         "to has to be at least 1, and at least from"
     } else if read.limit.is_some() && read.last.is_some() {
@@ -93,6 +97,8 @@ fn to_request(read: ListedReadJson) -> Result<v1::ReadRequest, HttpProblem> {
     } else {
         return Ok(v1::ReadRequest {
             subjects,
+            subject_prefixes,
+            tags,
             from_index,
             to_index: read.to.unwrap_or_default(),
             limit: read.limit.unwrap_or_default(),

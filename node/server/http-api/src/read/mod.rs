@@ -38,6 +38,7 @@ use tonic::Status;
 use crate::json;
 use crate::model::endpoints::{
     ERASED_HEADER, READ_OPERATION, READ_OPERATIONS, SEARCHED_THROUGH_HEADER, SUBMISSION_CONTINUES_HEADER,
+    TAGS_RESPONSE_HEADER,
 };
 use crate::model::operations::OperationPageJson;
 use crate::model::parameters;
@@ -116,9 +117,12 @@ pub(crate) async fn operations(
         Some((_, end)) => {
             drop((first, upstream));
             read.to_index = end;
+            if read.until_micros.is_some() {
+                read.to_index = end_of(&read, &calls).await?;
+            }
             upstream = calls.read(&read, format).await?;
             first = upstream.next().await?;
-            end
+            read.to_index
         }
     };
     let expiry = first.as_ref().map_or_default(|batch| batch.expiry);
@@ -130,6 +134,22 @@ pub(crate) async fn operations(
         .headers_mut()
         .insert(SEARCHED_THROUGH_HEADER, through.into());
     Ok(expiry.add_to(response))
+}
+
+/// The index at which a read ends that is known to have operations. Only the replicator knows that of `until`, and tells it in the last
+/// message, so this asks for as few operations as possible.
+async fn end_of(read: &v1::ReadRequest, calls: &ReplicatorReadClient) -> Result<u64, Status> {
+    let shortest = v1::ReadRequest {
+        last: 1,
+        skip_expired: true,
+        ..read.clone()
+    };
+    let mut upstream = calls.read(&shortest, ReadResponseFormat::Data).await?;
+    let mut end = None;
+    while let Some(batch) = upstream.next().await? {
+        end = Some(batch.searched_through);
+    }
+    end.filter(|end| *end > 0).ok_or_else(upstream::broken)
 }
 
 pub(crate) async fn operation(
@@ -153,7 +173,7 @@ pub(crate) async fn operation(
         |reader| reader.check_read(&mut read),
     )?;
     let mut upstream = calls.read(&read, ReadResponseFormat::Data).await?;
-    let Some(batch) = upstream
+    let Some(mut batch) = upstream
         .next()
         .await?
         .filter(|batch| batch.last_index().is_some())
@@ -168,6 +188,7 @@ pub(crate) async fn operation(
     let length = batch.text().len();
     let continues = batch.submission_continues;
     let is_erased = batch.is_erased;
+    let tags = batch.tags_header.take();
     let mut response = respond(ReadResponseFormat::Data, &calls.slot, pass, move |writer| {
         Box::pin(send(Some(batch), upstream, index, writer))
     });
@@ -178,6 +199,9 @@ pub(crate) async fn operation(
     }
     if continues {
         headers.insert(SUBMISSION_CONTINUES_HEADER, HeaderValue::from_static("true"));
+    }
+    if let Some(tags) = tags {
+        headers.insert(TAGS_RESPONSE_HEADER, tags);
     }
     Ok(response)
 }

@@ -3,6 +3,7 @@
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
 use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
+use raftlog_model::attributes::TagFilter;
 use raftlog_proto::{FILTERS_MAX, v1};
 use tonic::Status;
 
@@ -28,6 +29,8 @@ pub(super) struct HttpLogReadOptions {
     pub(super) since: Option<u64>,
     /// The last index that the client wants, inclusive.
     pub(super) to: Option<u64>,
+    /// Unix time in microseconds, exclusive. A response that follows the log has none.
+    until: Option<u64>,
     pub(super) limit: Option<u64>,
     /// The response begins with this many of the last operations. It can be 0 only if the response follows the log.
     pub(super) last: Option<u64>,
@@ -44,6 +47,7 @@ pub(super) struct HttpLogReadOptions {
 pub(super) struct ReadFilterAndFormat {
     subjects: Vec<String>,
     prefixes: Vec<String>,
+    tags: Option<TagFilter>,
     skips_expired: bool,
     /// A stale watch may return expired operations, so it must not feed other responses.
     stale: bool,
@@ -62,6 +66,7 @@ impl HttpLogReadOptions {
         let view = ReadFilterAndFormat {
             subjects: parameters::READ_SUBJECTS.get(&query),
             prefixes: parameters::READ_PREFIXES.get(&query),
+            tags: parameters::READ_TAGS.get(&query)?,
             skips_expired: parameters::SKIP_EXPIRED.get(&query)?,
             stale: parameters::STALE.get(&query)?,
             format,
@@ -84,6 +89,7 @@ impl HttpLogReadOptions {
             from: parameters::READ_FROM.get(&query)?.unwrap_or_default().max(1),
             since: since(&query)?,
             to: parameters::READ_TO.get(&query)?,
+            until: parameters::UNTIL.get(&query)?.map(UserTimestamp::start_micros),
             limit: parameters::READ_LIMIT.get(&query)?,
             last: parameters::READ_LAST.get_at_least(&query, last_min)?,
             follows,
@@ -93,6 +99,11 @@ impl HttpLogReadOptions {
         };
         if selection.limit.is_some() && selection.last.is_some() {
             return Err(HttpProblem::invalid("give limit or last, not both"));
+        }
+        if follows && selection.until.is_some() {
+            return Err(HttpProblem::invalid(
+                "until is not for follow=true or server-sent events: read without following, or end the stream with to",
+            ));
         }
         if selection.to.is_some_and(|to| to < selection.from) {
             return Err(invalid_parameter("to", "at least from"));
@@ -117,7 +128,8 @@ impl HttpLogReadOptions {
 
     /// Whether a watch after this index may pass over expired operations.
     pub(super) fn may_skip_expired(&self, after: u64) -> bool {
-        let has_filter = !(self.view.subjects.is_empty() && self.view.prefixes.is_empty());
+        let has_filter =
+            !(self.view.subjects.is_empty() && self.view.prefixes.is_empty() && self.view.tags.is_none());
         let is_from_beginning = has_filter && after == 0;
         self.view.skips_expired
             || self
@@ -141,6 +153,7 @@ impl HttpLogReadOptions {
             allow_stale: self.view.stale,
             subjects: self.view.subjects.clone(),
             subject_prefixes: self.view.prefixes.clone(),
+            tags: self.view.tags.as_ref().map_or_default(TagFilter::to_texts),
             ..Default::default()
         }
     }
@@ -153,6 +166,7 @@ impl HttpLogReadOptions {
             expiry_checksum: self.expiry_checksum,
             limit: self.limit.unwrap_or_default(),
             last: self.last.unwrap_or_default(),
+            until_micros: self.until,
             ..self.view.read(self.from - 1, self.to.unwrap_or_default())
         }
     }
@@ -231,6 +245,7 @@ impl ReadFilterAndFormat {
             skip_expired: self.skips_expired,
             subjects: self.subjects.clone(),
             subject_prefixes: self.prefixes.clone(),
+            tags: self.tags.as_ref().map_or_default(TagFilter::to_texts),
             ..Default::default()
         }
     }

@@ -31,6 +31,7 @@ pub(super) async fn resolve(
             allow_stale: read.allow_stale,
             subjects: read.subjects,
             subject_prefixes: read.subject_prefixes,
+            tags: read.tags,
             ..Default::default()
         };
         calls
@@ -44,6 +45,7 @@ pub(super) async fn resolve(
         let read = v1::ReadRequest {
             since_micros,
             limit,
+            until_micros: None,
             ..read
         };
         calls.read(&read, ReadResponseFormat::Data).await?.next().await?

@@ -8,11 +8,13 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use raftlog_model::attributes::TAGS_MAX;
 use raftlog_proto::{reason, v1};
 use raftlog_trace::{TRACEPARENT, TRACESTATE};
 use ring::digest::{Context, SHA256};
 use serde_json::value::RawValue;
 
+use super::tags;
 use crate::model::endpoints::APPEND_CLOUD_EVENT;
 use crate::model::submissions::CloudEventBody;
 use crate::parameters::percent_decoded;
@@ -34,6 +36,8 @@ const STRING_ATTRIBUTES: [&str; 8] = [
     "dataschema",
     DATA_TYPE,
 ];
+/// The extension that has tags, joined by commas. Deliveries set it too, so an event that is passed on to a cluster keeps its tags.
+const TAGS: &str = "raftlogtags";
 /// A broker of Knative sets this attribute anew each time that a sender repeats an event.
 const ARRIVAL_TIME: &str = "knativearrivaltime";
 /// Knative adds attributes with this prefix to a dead letter. They say at which subscriber the event has failed, and how.
@@ -45,8 +49,12 @@ const LITERAL_NULL: &str = "literal-null";
 
 type CloudEventAttributes = BTreeMap<String, String>;
 
-/// The operation for an event, and its idempotency key.
-pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperation, String), HttpProblem> {
+/// The operation for an event, and its idempotency key. It gets `further_tags` besides those of the event.
+pub(super) fn parse(
+    headers: &HeaderMap,
+    further_tags: &[&str],
+    body: Bytes,
+) -> Result<(v1::NewOperation, String), HttpProblem> {
     let content_type = super::headers::content_type(headers)?;
     let (mut attributes, data) = match media_type(content_type) {
         media_type if media_type == STRUCTURED => structured(body)?,
@@ -73,6 +81,13 @@ pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperatio
     if data == NO_DATA {
         attributes.insert(LITERAL_NULL.to_owned(), true.to_string());
     }
+    let own_tags = attributes.remove(TAGS).filter(|text| !text.is_empty());
+    let own_tags = own_tags
+        .iter()
+        .flat_map(|text| text.split(','))
+        .take(TAGS_MAX + 1);
+    let all_tags: Vec<&str> = own_tags.chain(further_tags.iter().copied()).collect();
+    tags::add(&all_tags, &mut attributes)?;
     let operation = v1::NewOperation {
         data: if data.is_empty() { NO_DATA.into() } else { data },
         subject,
@@ -89,10 +104,11 @@ pub enum CloudEventError {
     Invalid(String),
 }
 
-/// The operation for a CloudEvent in JSON.
+/// The operation for a CloudEvent in JSON. Its tags are in [`raftlog_proto::TAGS_HEADER`].
 pub fn cloud_event_operation(json: Bytes) -> Result<v1::NewOperation, CloudEventError> {
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(STRUCTURED))]);
-    let (operation, _) = parse(&headers, json).map_err(|problem| CloudEventError::Invalid(problem.detail))?;
+    let (operation, _) =
+        parse(&headers, &[], json).map_err(|problem| CloudEventError::Invalid(problem.detail))?;
     Ok(operation)
 }
 
@@ -265,7 +281,7 @@ mod tests {
                 HeaderValue::from_bytes(value.as_bytes()).unwrap(),
             )
         });
-        parse(&pairs.collect(), body.to_owned().into()).map_err(|problem| problem.status.as_u16())
+        parse(&pairs.collect(), &[], body.to_owned().into()).map_err(|problem| problem.status.as_u16())
     }
 
     fn send_structured(from: &str, to: &str) -> Result<(v1::NewOperation, String), u16> {
@@ -295,6 +311,19 @@ mod tests {
         assert_eq!(header_text(b"\xe9 1%"), "é 1%");
         let shifted = send_structured(r#""1","source":"/s""#, r#""s1","source":"/""#);
         assert_ne!(shifted.unwrap().1, event.1);
+    }
+
+    #[test]
+    fn the_extension_for_tags_is_no_header() {
+        let event = send_structured(r#""no":null"#, r#""raftlogtags":"é 1,a""#).unwrap();
+        assert_eq!(event.0.headers["$tags"], "a,é 1");
+        assert!(!event.0.headers.contains_key(TAGS));
+        let headers = format!("{HEADERS}|ce-raftlogtags:a,%C3%A9%201");
+        assert_eq!(send(&headers, r#"{"b": 1.10}"#), Ok(event));
+        let too_many = format!("ce-raftlogtags:{}a", "a,".repeat(TAGS_MAX));
+        for header in ["ce-raftlogtags:a,", "ce-$tags:a", &too_many] {
+            assert_eq!(send(&format!("{HEADERS}|{header}"), "a"), Err(400), "{header}");
+        }
     }
 
     #[test]

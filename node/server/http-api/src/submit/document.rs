@@ -5,10 +5,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raftlog_proto::v1;
 
+use super::tags;
 use crate::attachments::RequestAttachments;
 use crate::model::endpoints::APPEND_SUBMISSION;
 use crate::model::schedules::ScheduleChangeJson;
-use crate::model::submissions::{ConditionListJson, OperationListJson};
+use crate::model::submissions::{AppendConditionJson, ConditionListJson, OperationListJson};
 use crate::problem::HttpProblem;
 use crate::strict::{BoundedJsonArray, StrictJsonObject};
 
@@ -18,7 +19,7 @@ pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::C
     let submission = APPEND_SUBMISSION.parse_body(document, example)?;
     Ok((
         operations(submission.operations, &mut RequestAttachments::default())?,
-        conditions(submission.conditions),
+        conditions(submission.conditions)?,
     ))
 }
 
@@ -49,31 +50,55 @@ pub(super) fn operations(
             let data = data.map_err(|what| {
                 HttpProblem::invalid(format!("operation {number} of the submission needs {what}"))
             })?;
-            let given = v1::NewOperation {
+            let of_operation = |mut problem: HttpProblem| {
+                problem.detail = format!("operation {number} of the submission: {}", problem.detail);
+                problem
+            };
+            let mut given = v1::NewOperation {
                 data,
                 subject: operation.subject.unwrap_or_default(),
                 headers: operation.headers.unwrap_or_default().0,
             };
+            tags::add(&operation.tags.unwrap_or_default().0, &mut given.headers)
+                .map_err(|invalid| of_operation(invalid.into()))?;
             match schedule {
                 None => Ok(given),
-                Some(schedule) => schedule.wrap(given).map_err(|invalid| {
-                    HttpProblem::invalid(format!("operation {number} of the submission: {invalid}"))
-                }),
+                Some(schedule) => schedule
+                    .wrap(given)
+                    .map_err(|invalid| of_operation(invalid.into())),
             }
         });
     operations.collect()
 }
 
-pub(super) fn conditions(given: Option<ConditionListJson>) -> Vec<v1::Condition> {
+pub(super) fn conditions(given: Option<ConditionListJson>) -> Result<Vec<v1::Condition>, HttpProblem> {
     let BoundedJsonArray(conditions) = given.unwrap_or_default();
-    conditions
-        .into_iter()
-        .map(|StrictJsonObject(condition)| v1::Condition {
-            subject: condition.subject,
-            unchanged_since: condition.unchanged_since,
-            ..Default::default()
+    let conditions = conditions.into_iter().zip(1..).map(|(StrictJsonObject(given), number)| {
+        condition(given).ok_or_else(|| {
+            HttpProblem::invalid(format!(
+                "condition {number} of the submission needs exactly one of three: subject; or any of subjects, prefixes and tags; or \
+                 \"all\": true"
+            ))
         })
-        .collect()
+    });
+    conditions.collect()
+}
+
+/// `None` unless the condition selects in exactly one way.
+fn condition(given: AppendConditionJson) -> Option<v1::Condition> {
+    let has_subject = given.subject.is_some();
+    let condition = v1::Condition {
+        subject: given.subject.unwrap_or_default(),
+        unchanged_since: given.unchanged_since,
+        subjects: given.subjects.unwrap_or_default().0,
+        prefixes: given.prefixes.unwrap_or_default().0,
+        tags: given.tags.unwrap_or_default().0,
+        all: given.all.unwrap_or_default(),
+    };
+    let lists = [&condition.subjects, &condition.prefixes, &condition.tags];
+    let has_filter = lists.iter().any(|list| !list.is_empty());
+    let ways = [has_subject, has_filter, condition.all].map(u8::from);
+    (ways.iter().sum::<u8>() == 1).then_some(condition)
 }
 
 #[cfg(test)]
@@ -148,8 +173,45 @@ mod tests {
     }
 
     #[test]
+    fn tags_and_conditions_are_passed_on_whole_or_refused() {
+        let valid = r#"{"operations":[{"data":"x","tags":["b","a"]},
+            {"subject":"s","data":"x","tags":["c"],"schedule":{"name":"a","after":"1s"}},
+            {"subject":"t","schedule":{"name":"c","cancel":true}}],
+            "conditions":[{"tags":[["b","a"],["c"]],"prefixes":["p/"],"unchanged_since":7},{"all":true,"unchanged_since":8}]}"#;
+        let (operations, conditions) = parse(valid.into()).unwrap();
+        assert_eq!([0, 1].map(|at| &operations[at].headers["$tags"]), ["a,b", "c"]);
+        assert_eq!(conditions[0].tags, ["a,b", "c"]);
+        assert_eq!(conditions[0].prefixes, ["p/"]);
+        assert!(conditions[1].all);
+        let too_many = format!(r#"{}"b""#, r#""t","#.repeat(31));
+        for (from, to, reason) in [
+            (r#""b""#, r#""b,c""#, "operation 1 of the submission: a tag has"),
+            (r#""b""#, r#""""#, "a tag has"),
+            (r#""b""#, &too_many, "tags: invalid length 33"),
+            (
+                r#""tags":["b","a"]"#,
+                r#""headers":{"$tags":"a"}"#,
+                "no name for a header",
+            ),
+            (
+                r#""tags":["c"]"#,
+                r#""headers":{"$tags":"a"}"#,
+                "no name for a header",
+            ),
+            (r#""t","#, r#""t","tags":["a"],"#, "cancellation"),
+            (r#""prefixes":["p/"]"#, r#""subject":"s""#, "condition 1"),
+            (r#""prefixes":["p/"]"#, r#""all":true"#, "condition 1"),
+            (r#""all":true"#, r#""all":false"#, "condition 2"),
+            (r#""all":true"#, r#""tags":[],"subjects":null"#, "condition 2"),
+        ] {
+            let problem = parse(valid.replacen(from, to, 1).into()).unwrap_err();
+            assert!(problem.detail.contains(reason), "{to}: {problem:?}");
+        }
+    }
+
+    #[test]
     fn optional_null_is_unset() {
-        let with_nulls = r#"{"operations":[{"data":"a","data_base64":null,"subject":null,"headers":null}],"conditions":null}"#;
+        let with_nulls = r#"{"operations":[{"data":"a","data_base64":null,"subject":null,"headers":null,"tags":null}],"conditions":null}"#;
         let without = r#"{"operations":[{"data":"a"}]}"#;
         assert_eq!(parse(with_nulls.into()).unwrap(), parse(without.into()).unwrap());
     }

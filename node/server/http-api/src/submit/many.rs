@@ -21,7 +21,8 @@ use crate::problem::HttpProblem;
 use crate::shared::HttpApiState;
 use crate::strict::BoundedJsonArray;
 
-/// Maximum number of operations, headers and conditions in a request. Each takes far more memory than its JSON.
+/// Maximum number of operations, headers and conditions in a request. Each takes far more memory than its JSON. The tags of an operation
+/// count as one header, and each subject, prefix and alternative in the lists of a condition as a further condition.
 const PARTS_MAX: usize = 65_536;
 
 /// A request, with the number of operations in each of its submissions.
@@ -146,7 +147,7 @@ fn to_submission(
     check_size(&operations)?;
     Ok(v1::AppendSubmission {
         operations,
-        conditions: document::conditions(given.conditions),
+        conditions: document::conditions(given.conditions)?,
         sequence: given.sequence.unwrap_or_default(),
         idempotency_key: given.idempotency_key.unwrap_or_default(),
     })
@@ -163,9 +164,11 @@ impl RequestSize {
     fn add(&mut self, submission: &v1::AppendSubmission) -> Result<(), HttpProblem> {
         let headers: usize = submission.operations.iter().map(|it| it.headers.len()).sum();
         self.bytes += size(&submission.operations);
-        self.parts += submission.operations.len() + headers + submission.conditions.len();
+        let conditions = submission.conditions.iter();
+        let conditions = conditions.map(|it| 1 + it.subjects.len() + it.prefixes.len() + it.tags.len());
+        self.parts += submission.operations.len() + headers + conditions.sum::<usize>();
         let excess = if self.bytes > APPEND_BYTES_MAX {
-            format!("{APPEND_BYTES_MAX} bytes of data, subjects and headers")
+            format!("{APPEND_BYTES_MAX} bytes of data, subjects, tags and headers")
         } else if self.parts > PARTS_MAX {
             format!("{PARTS_MAX} operations, headers and conditions")
         } else {

@@ -8,6 +8,7 @@ pub(crate) mod many;
 mod response;
 pub(crate) mod schedule;
 mod schedule_change;
+mod tags;
 mod trace_context;
 
 use std::pin::pin;
@@ -19,7 +20,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use raftlog_access::AccessPermit;
-use raftlog_proto::{OPERATION_BYTES_MAX, reason, v1};
+use raftlog_proto::{OPERATION_BYTES_MAX, TAGS_HEADER, reason, v1};
 
 use crate::backend::HttpCaller;
 use crate::body;
@@ -79,6 +80,7 @@ async fn submit(
     let keeps_trace_context = parameters::KEEP_TRACE_CONTEXT.get(&query)?;
     let subject = parameters::NEW_SUBJECT.get(&query)?.unwrap_or_default();
     let condition = condition(&query, subject)?;
+    let tags = parameters::NEW_TAGS.get(&query);
     // The key and the headers of an event come from its attributes. The HTTP headers for them are ignored, which a request from `raftctl
     // deliver` has too.
     let (mut idempotency_key, mut headers) = match form {
@@ -101,6 +103,7 @@ async fn submit(
         let data = body::receive(&request.headers, body, route.body_max, &shared.body_budget).await?;
         let (mut operations, conditions) = match form {
             SubmitBodyFormat::Operation => {
+                tags::add(&tags, &mut headers)?;
                 let subject = subject.to_owned();
                 (
                     vec![v1::NewOperation {
@@ -114,7 +117,7 @@ async fn submit(
             SubmitBodyFormat::Document => document::parse(data)?,
             SubmitBodyFormat::CloudEvent => {
                 let operation;
-                (operation, idempotency_key) = cloud_event::parse(&request.headers, data)?;
+                (operation, idempotency_key) = cloud_event::parse(&request.headers, &tags, data)?;
                 (vec![operation], Vec::new())
             }
         };
@@ -181,7 +184,7 @@ fn condition(query: &UrlQueryParameters<'_>, subject: &str) -> Result<Option<v1:
     match parameters::UNCHANGED_SINCE.get(query)? {
         Some(_) if subject.is_empty() => Err(invalid_parameter(
             parameters::UNCHANGED_SINCE.name,
-            "given together with subject",
+            "given together with subject; a condition on tags or prefixes needs POST /v1/submissions",
         )),
         given => Ok(given.map(|unchanged_since| v1::Condition {
             subject: subject.to_owned(),
@@ -191,13 +194,13 @@ fn condition(query: &UrlQueryParameters<'_>, subject: &str) -> Result<Option<v1:
     }
 }
 
-/// The bytes of data, subjects and headers.
+/// The bytes of data, subjects, tags and headers.
 fn size(operations: &[v1::NewOperation]) -> usize {
     let size = |operation: &v1::NewOperation| {
         let headers = operation
             .headers
             .iter()
-            .map(|(name, value)| name.len() + value.len());
+            .map(|(name, value)| value.len() + if name == TAGS_HEADER { 0 } else { name.len() });
         operation.data.len() + operation.subject.len() + headers.sum::<usize>()
     };
     operations.iter().map(size).sum()
@@ -214,7 +217,7 @@ fn check_size(operations: &[v1::NewOperation]) -> Result<(), HttpProblem> {
         StatusCode::PAYLOAD_TOO_LARGE,
         reason::INVALID_OPERATION,
         format!(
-            "the submission has {bytes} bytes of data, subjects and headers; the maximum is {OPERATION_BYTES_MAX}"
+            "the submission has {bytes} bytes of data, subjects, tags and headers; the maximum is {OPERATION_BYTES_MAX}"
         ),
     ))
 }
@@ -228,13 +231,17 @@ pub(crate) fn fuzz(request: &Parts, body: bytes::Bytes) -> [bool; 6] {
         .and_then(|query| {
             parameters::WAIT_FOR.get(&query)?;
             parameters::TIMEOUT.get(&query)?;
+            tags::add(
+                &parameters::NEW_TAGS.get(&query),
+                &mut std::collections::BTreeMap::new(),
+            )?;
             condition(&query, parameters::NEW_SUBJECT.get(&query)?.unwrap_or_default())
         });
     [
         parameters.is_ok(),
         headers::idempotency_key(&request.headers).is_ok(),
         headers::of_operation(&request.headers).is_ok(),
-        cloud_event::parse(&request.headers, body.clone()).is_ok(),
+        cloud_event::parse(&request.headers, &[], body.clone()).is_ok(),
         many::parse(request, body.clone(), None).is_ok(),
         document::parse(body).is_ok_and(|(operations, _)| check_size(&operations).is_ok()),
     ]

@@ -11,7 +11,7 @@ use raftlog_proto::schedule::ScheduleSubject;
 use raftlog_proto::v1;
 
 use super::schedule_change::{self, InvalidScheduleChange};
-use super::{append_one, caller, check_size, condition, headers, response, trace_context};
+use super::{append_one, caller, check_size, condition, headers, response, tags, trace_context};
 use crate::backend::HttpCaller;
 use crate::body;
 use crate::json::TimestampJson;
@@ -37,6 +37,7 @@ pub(crate) async fn set(
     if parameters::KEEP_CONTENT_TYPE.get(&query)? {
         headers::keep_content_type(&request.headers, &mut headers)?;
     }
+    tags::add(&parameters::NEW_TAGS.get(&query), &mut headers)?;
     let setting = async {
         let data = body::receive(&request.headers, body, route.body_max, &shared.body_budget).await?;
         let mut operations = vec![schedule.setting(time, &data, headers)];

@@ -20,7 +20,7 @@ pub(crate) enum InvalidScheduleChange {
     TwoTimes,
     #[error("at has to be a time of RFC 3339 with Z or an offset, such as 2030-01-31T12:00:00+01:00")]
     Time,
-    #[error("a cancellation has only a subject and a name: remove data, headers, after and at")]
+    #[error("a cancellation has only a subject and a name: remove data, tags, headers, after and at")]
     CancellationWithContent,
 }
 
