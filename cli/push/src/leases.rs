@@ -276,7 +276,8 @@ fn batch_length(operations: &[LoggedOperation]) -> usize {
             .headers
             .iter()
             .map(|(name, value)| name.len() + value.len());
-        let fields = operation.subject.len() + operation.submitter.len() + headers.sum::<usize>();
+        let tags = operation.tags.iter().map(|tag| tag.len() + ",".len());
+        let fields = operation.subject.len() + operation.submitter.len() + headers.chain(tags).sum::<usize>();
         bytes += batch_bytes(operation.data.len(), fields);
         bytes <= BATCH_BYTES_MAX
     });
@@ -305,6 +306,7 @@ fn to_delivery<'a>(
                 .map(|(name, value)| (name.as_str(), value.as_str()))
                 .collect(),
         ),
+        tags: operation.tags.iter().map(String::as_str).collect(),
     });
     OperationToDeliver {
         key: operation_id(operation),

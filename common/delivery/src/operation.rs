@@ -37,6 +37,7 @@ impl<'a> OperationToDeliver<'a> {
             time: None,
             submitter: "",
             headers: DeliveryHeaders(Vec::new()),
+            tags: Vec::new(),
         };
         self.fields.as_ref().unwrap_or(&EMPTY)
     }
@@ -53,6 +54,16 @@ pub struct DeliveryMetadata<'a> {
     pub submitter: &'a str,
     /// Its own headers.
     pub headers: DeliveryHeaders<'a>,
+    /// Its tags, in byte order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<&'a str>,
+}
+
+impl DeliveryMetadata<'_> {
+    /// The tags as one text. No tag has a comma.
+    pub(crate) fn joined_tags(&self) -> String {
+        self.tags.join(",")
+    }
 }
 
 /// A time in microseconds since 1970, as text; `None` beyond the year 9999.
@@ -95,8 +106,8 @@ impl Serialize for Base64Bytes<'_> {
     }
 }
 
-/// An upper bound for the size of an operation as an event of a batch, or as a line. `field_bytes` counts its subject, submitter and
-/// headers.
+/// An upper bound for the size of an operation as an event of a batch, or as a line. `field_bytes` counts its subject, submitter,
+/// headers, and tags with their commas.
 pub fn batch_bytes(data_bytes: usize, field_bytes: usize) -> usize {
     /// Names, numbers, the key, the time, the default content type, and the punctuation of headers.
     const FIXED: usize = 1_536;
@@ -130,9 +141,18 @@ pub(crate) mod tests {
                 time: rfc3339(1_800_000_000_000_001),
                 submitter: "cn:Ann \"A\"",
                 headers: DeliveryHeaders(headers.to_vec()),
+                tags: Vec::new(),
             }),
             trace: None,
         }
+    }
+
+    pub(crate) fn tagged<'a>(
+        mut operation: OperationToDeliver<'a>,
+        tags: &[&'a str],
+    ) -> OperationToDeliver<'a> {
+        operation.fields.as_mut().unwrap().tags = tags.to_vec();
+        operation
     }
 
     pub(crate) fn call<'a>(operations: &'a [OperationToDeliver<'a>]) -> DeliveryCall<'a> {
@@ -146,6 +166,13 @@ pub(crate) mod tests {
             leader_term: None,
             timeout: Duration::from_secs(30),
         }
+    }
+
+    #[test]
+    fn tags_are_a_list_in_json() {
+        let fields = tagged(operation(1, "", &[]), &["a", "b"]).fields;
+        let json = serde_json::to_string(&fields).unwrap();
+        assert!(json.ends_with(r#""headers":{},"tags":["a","b"]}"#), "{json}");
     }
 
     #[test]

@@ -45,6 +45,10 @@ impl PerOperationSubprocessEndpoint {
             ("RAFTLOG_SUBMITTER", fields.submitter.to_owned()),
             ("RAFTLOG_HEADERS", fields.headers.to_json()),
         ]);
+        // The command must not inherit the tags of another operation from this process.
+        if !fields.tags.is_empty() || std::env::var_os("RAFTLOG_TAGS").is_some() {
+            environment.push(("RAFTLOG_TAGS", fields.joined_tags()));
+        }
         environment.extend(
             call.leader_term
                 .map(|term| ("RAFTLOG_LEADER_TERM", term.to_string())),

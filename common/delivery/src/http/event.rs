@@ -50,6 +50,8 @@ struct BatchedCloudEvent<'a> {
     raftlogterm: u64,
     raftlogsubmitter: &'a str,
     raftlogheaders: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    raftlogtags: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     traceparent: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -109,6 +111,7 @@ impl CloudEventRequest {
         let tracestate = trace.and_then(TraceContext::tracestate).unwrap_or_default();
         for (header, text) in [
             ("ce-subject", fields.subject),
+            ("ce-raftlogtags", &fields.joined_tags()),
             ("ce-time", fields.time.as_deref().unwrap_or_default()),
             ("ce-traceparent", traceparent.as_str()),
             ("ce-tracestate", tracestate),
@@ -151,6 +154,7 @@ impl CloudEventRequest {
                 raftlogterm: operation.term,
                 raftlogsubmitter: fields.submitter,
                 raftlogheaders: fields.headers.to_json(),
+                raftlogtags: fields.joined_tags(),
                 traceparent: trace.map(TraceContext::traceparent),
                 tracestate: trace.and_then(TraceContext::tracestate),
                 time: fields.time.as_deref(),
@@ -251,7 +255,7 @@ mod tests {
 
     use super::*;
     use crate::operation::batch_bytes;
-    use crate::operation::tests::{call, operation};
+    use crate::operation::tests::{call, operation, tagged};
 
     fn single(operation: OperationToDeliver<'_>) -> HeaderMap {
         let operations = [operation];
@@ -311,6 +315,30 @@ mod tests {
         let again = CloudEventRequest::of(&call, "a/b").unwrap();
         assert_eq!(again.headers["raftlog-leader-term"], "9");
         assert_eq!((again.key, again.body), (message.key, message.body));
+    }
+
+    #[test]
+    fn tags_are_an_extension_that_no_header_forges() {
+        let event = ["id", "raftlogtags", "source", "specversion", "type"].map(|name| (name, "forged"));
+        let operations = [
+            tagged(operation(7, "", &event), &[" 100%", "\"é\""]),
+            operation(8, "", &event),
+        ];
+        let mut call = call(&operations);
+        call.caller = DeliveryCaller::Consumer("shop");
+        let body = CloudEventRequest::of(&call, "a/b").unwrap().body;
+        let events: Vec<Value> = serde_json::from_slice(&body).unwrap();
+        assert_eq!(events[0]["raftlogtags"], " 100%,\"é\"");
+        assert_eq!(events[1].get("raftlogtags"), None);
+        call.is_batch = false;
+        for (operation, expected) in operations.chunks(1).zip([Some("%20100%25,%22%C3%A9%22"), None]) {
+            call.operations = operation;
+            let headers = CloudEventRequest::of(&call, "a/b").unwrap().headers;
+            assert_eq!(
+                headers.get("ce-raftlogtags").map(|it| it.to_str().unwrap()),
+                expected
+            );
+        }
     }
 
     #[test]
@@ -388,8 +416,10 @@ mod tests {
                 let subject = "\"".repeat(256);
                 let field_bytes = headers
                     .iter()
-                    .fold(subject.len(), |sum, (name, value)| sum + name.len() + value.len());
-                let mut operations = [operation(u64::MAX, &subject, headers)];
+                    .fold(subject.len() + "\"".len(), |sum, (name, value)| {
+                        sum + name.len() + value.len()
+                    });
+                let mut operations = [tagged(operation(u64::MAX, &subject, headers), &["\""])];
                 operations[0].term = u64::MAX;
                 let mut call = call(&operations);
                 let name = "n".repeat(128);

@@ -35,6 +35,8 @@ pub struct AppliedOperation {
     pub submission_continues: bool,
     /// The ID that a fired schedule or an output has from its cause; otherwise empty.
     pub derived_id: String,
+    /// The tags that the client has set, in byte order.
+    pub tags: Vec<String>,
 }
 
 impl AppliedOperation {
@@ -86,6 +88,7 @@ impl AppliedOperation {
             submitter: operation.submitter,
             submission_continues: operation.submission_continues,
             derived_id: operation.derived_id,
+            tags: operation.tags,
         }
     }
 }

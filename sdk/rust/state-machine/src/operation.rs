@@ -14,7 +14,7 @@ pub struct Position {
     pub cluster_id: u64,
 }
 
-/// A committed operation. [`AppliedOperation`] also has its subject, headers, time and submitter.
+/// A committed operation. [`AppliedOperation`] also has its subject, tags, headers, time and submitter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// The operation index: 1, 2, 3, ... without gaps.
@@ -121,7 +121,7 @@ impl Batch {
         &self.operations
     }
 
-    /// The operations with their subjects, headers, times and submitters, in order.
+    /// The operations with their subjects, tags, headers, times and submitters, in order.
     pub fn applied_operations(&self) -> &[AppliedOperation] {
         &self.applied_operations
     }

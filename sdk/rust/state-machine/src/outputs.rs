@@ -1,9 +1,9 @@
 //! The operations that a state emits, and their queue.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use raftlog_proto::{OPERATION_BYTES_MAX, SUBJECT_BYTES_MAX, v1};
+use raftlog_proto::{OPERATION_BYTES_MAX, SUBJECT_BYTES_MAX, TAGS_HEADER, v1};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::warn;
@@ -13,7 +13,9 @@ use crate::AppliedOperation;
 const HEADERS_MAX: usize = 16;
 /// The limit for names and values of an operation's headers.
 const HEADERS_BYTES_MAX: usize = 4 << 10;
-/// The limit for data, subjects and headers in a queue, as in the SDKs for Go and Python.
+const TAGS_MAX: usize = 32;
+const TAG_BYTES_MAX: usize = 128;
+/// The limit for data, subjects, tags and headers in a queue, as in the SDKs for Go and Python.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Bounds the search for an output of the log, as in those SDKs.
 const SEARCHED_MAX: usize = 256;
@@ -28,7 +30,10 @@ pub struct Output {
     /// characters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
-    /// At least 1 byte, and at most 1 MiB together with subject and headers.
+    /// At most 32, each with 1 to 128 bytes, without commas and control characters.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub tags: BTreeSet<String>,
+    /// At least 1 byte, and at most 1 MiB together with subject, tags and headers.
     #[serde(with = "as_base64")]
     pub data: Bytes,
 }
@@ -46,13 +51,28 @@ pub enum EmitError {
 }
 
 impl Output {
-    /// An output without headers.
+    /// An output without tags and headers.
     pub fn new(subject: impl Into<String>, data: impl Into<Bytes>) -> Self {
         Self {
             subject: subject.into(),
             headers: BTreeMap::new(),
+            tags: BTreeSet::new(),
             data: data.into(),
         }
+    }
+
+    /// Adds tags, by which reads, conditions and consumers can select the output.
+    #[must_use]
+    pub fn with_tags(mut self, tags: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.tags.extend(tags.into_iter().map(Into::into));
+        self
+    }
+
+    fn has_valid_tags(&self) -> bool {
+        let is_valid = |tag: &String| {
+            (1..=TAG_BYTES_MAX).contains(&tag.len()) && !tag.contains(|it: char| it == ',' || it.is_control())
+        };
+        self.tags.len() <= TAGS_MAX && self.tags.iter().all(is_valid)
     }
 
     fn header_bytes(&self) -> usize {
@@ -62,13 +82,17 @@ impl Output {
             .sum()
     }
 
-    /// The size of data, subject and headers.
+    /// The size of data, subject, headers, and tags with the commas between them.
     pub(crate) fn bytes(&self) -> usize {
-        self.data.len() + self.subject.len() + self.header_bytes()
+        let tag_bytes = self.tags.iter().map(String::len).sum::<usize>() + self.tags.len().saturating_sub(1);
+        self.data.len() + self.subject.len() + self.header_bytes() + tag_bytes
     }
 
     fn equals(&self, logged: &AppliedOperation) -> bool {
-        self.subject == logged.subject && self.data == logged.data && self.headers == logged.headers
+        self.subject == logged.subject
+            && self.data == logged.data
+            && self.headers == logged.headers
+            && self.tags.iter().eq(&logged.tags)
     }
 
     fn check(&self) -> Result<(), EmitError> {
@@ -86,6 +110,8 @@ impl Output {
             "an operation has at most 16 headers, with at most 4 KiB of names and values"
         } else if !self.headers.iter().all(is_valid) {
             "the name of a header consists of a-z, 0-9 and '-', and its value has no control characters"
+        } else if !self.has_valid_tags() {
+            "an operation has at most 32 tags, each with 1 to 128 bytes, without commas and control characters"
         } else if self.data.is_empty() || self.bytes() > OPERATION_BYTES_MAX {
             "an operation has at least 1 byte of data, and at most 1 MiB with its subject and headers"
         } else {
@@ -96,9 +122,17 @@ impl Output {
 
     /// Converts the output for the replicator. An output that is too long becomes empty, which is just as invalid. If it were sent as it
     /// is, it could exceed the size of a message and block all later outputs.
-    pub(crate) fn into_message(self, cause: String) -> v1::StateMachineOutput {
+    pub(crate) fn into_message(mut self, cause: String) -> v1::StateMachineOutput {
         if self.bytes() > OPERATION_BYTES_MAX {
             return v1::StateMachineOutput::default();
+        }
+        // A state with a queue of its own has passed no check. The leader rejects an empty text, whereas it would take a comma within a tag
+        // for a separator, and a header of that name for tags.
+        if !self.has_valid_tags() || self.headers.contains_key(TAGS_HEADER) {
+            self.headers.insert(TAGS_HEADER.to_owned(), String::new());
+        } else if !self.tags.is_empty() {
+            self.headers
+                .insert(TAGS_HEADER.to_owned(), Vec::from_iter(self.tags).join(","));
         }
         v1::StateMachineOutput {
             data: self.data,
@@ -255,7 +289,17 @@ mod tests {
         };
         let header = |name: &str, value: &str| with(vec![(name.to_owned(), value.to_owned())]);
         let many = |count: u8| with((0..count).map(|name| (name.to_string(), String::new())).collect());
+        let tag = |tag: &str| Output::new("", "x").with_tags([tag]);
+        let tags = |count: u8| Output::new("", "x").with_tags((0..count).map(|tag| tag.to_string()));
+        let filled = |bytes: usize| Output::new("", vec![0_u8; bytes]).with_tags(["a", "b"]);
         for (valid, invalid) in [
+            (tags(32), tags(33)),
+            (tag(&"t".repeat(128)), tag(&"t".repeat(129))),
+            (tag(" "), tag("")),
+            (tag("a;b"), tag("a,b")),
+            (tag("\u{a0}"), tag("\u{9f}")),
+            (filled((1 << 20) - 3), filled((1 << 20) - 2)),
+            (header("tags", "a"), header("$tags", "a")),
             (
                 Output::new("s".repeat(256), "x"),
                 Output::new("s".repeat(257), "x"),
@@ -332,6 +376,45 @@ mod tests {
                 .differing_index,
             None
         );
+    }
+
+    #[test]
+    fn tags_survive_a_snapshot_and_are_compared() {
+        let mut outputs = StateMachineOutbox::default();
+        let output = Output::new("", "x").with_tags(["b", "a"]);
+        outputs.push(output, String::new()).unwrap();
+        let saved = serde_json::to_string(&outputs.saved()).unwrap();
+        assert_eq!(
+            saved,
+            r#"{"appended":0,"queue":[{"subject":"","tags":["a","b"],"data":"eA=="}]}"#
+        );
+        for (tags, differing) in [(&["a", "b"][..], None), (&["a"], Some(7))] {
+            let mut outputs = serde_json::from_str::<StateMachineOutbox>(&saved)
+                .unwrap()
+                .restored();
+            outputs.remove(&AppliedOperation {
+                index: 7,
+                tags: tags.iter().map(|&tag| tag.to_owned()).collect(),
+                ..AppliedOperation::new("x", 0)
+            });
+            assert_eq!(outputs.differing_index(), differing);
+        }
+    }
+
+    #[test]
+    fn unchecked_output_never_gets_other_tags_than_it_has() {
+        let plain = Output::new("", "x");
+        let mut forged = plain.clone();
+        forged.headers.insert("$tags".to_owned(), "a".to_owned());
+        for (output, expected) in [
+            (plain.clone().with_tags(["b", "a"]), Some("a,b")),
+            (plain.clone().with_tags(["a,b"]), Some("")),
+            (forged, Some("")),
+            (plain, None),
+        ] {
+            let headers = output.into_message(String::new()).headers;
+            assert_eq!(headers.get("$tags").map(String::as_str), expected);
+        }
     }
 
     #[test]

@@ -95,10 +95,18 @@ impl Timers {
         let headers = headers
             .iter()
             .map(|&(name, value)| (name.to_owned(), value.to_owned()));
-        let output = Output {
+        self.emit_output(Output {
             headers: headers.collect(),
             ..Output::new(subject, data)
-        };
+        })
+    }
+
+    /// Like [`Timers::emit`], for an output that may have tags, such as
+    /// `Output::new("seats/A1", "expired").with_tags(["customer:7"])`.
+    ///
+    /// # Errors
+    /// Those of [`Timers::emit`].
+    pub fn emit_output(&mut self, output: Output) -> Result<(), EmitError> {
         self.outputs
             .push(output, format!("{}#{}", self.cause, self.emitted))?;
         self.emitted += 1;

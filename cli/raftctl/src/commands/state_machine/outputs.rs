@@ -1,7 +1,7 @@
 //! The outputs of the first instance. The test appends them to the log as a leader would, and compares other instances with them.
 
 use anyhow::{anyhow, bail, ensure};
-use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::attributes::{SubmitterIdentity, TAGS_HEADER, TagSet};
 use raftlog_proto::v1::{AppliedOperation, StateMachineOutput};
 
 use super::instance::StateMachineInstance;
@@ -38,12 +38,15 @@ impl ConformanceBaselineOutputs {
     /// The operation for the next output, if more than `kept` wait.
     pub(super) fn append(&mut self, kept: usize) -> Option<AppliedOperation> {
         let waiting = self.emitted.get(self.appended..)?;
-        let output = waiting.first().filter(|_| waiting.len() > kept)?.clone();
+        let mut output = waiting.first().filter(|_| waiting.len() > kept)?.clone();
         self.appended += 1;
+        let tags = output.headers.remove(TAGS_HEADER);
+        let tags = tags.map_or_default(|text| TagSet::parse(&text).expect("the output was checked"));
         Some(AppliedOperation {
             data: output.data,
             subject: output.subject,
             headers: output.headers,
+            tags: tags.tags().to_vec(),
             submitter: SubmitterIdentity::state_machine().as_str().to_owned(),
             ..AppliedOperation::default()
         })
@@ -133,7 +136,11 @@ async fn fetch(instance: &StateMachineInstance<'_>, after: u64) -> anyhow::Resul
 fn describe(output: &StateMachineOutput) -> String {
     let mut text = format!("{} for {}", quote(&output.data), quote(output.subject.as_bytes()));
     for (name, value) in &output.headers {
-        text += &format!(" with {}", quote(format!("{name}={value}").as_bytes()));
+        text += &if name == TAGS_HEADER {
+            format!(" with the tags {}", quote(value.as_bytes()))
+        } else {
+            format!(" with {}", quote(format!("{name}={value}").as_bytes()))
+        };
     }
     text
 }

@@ -22,7 +22,7 @@ const DEAD_LETTERS_BYTES_MAX: u64 = 16 << 20;
 /// The executor and its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecutorConfig {
-    /// No executor was chosen. It prints operations without a subject, and only the sizes of the others.
+    /// No executor was chosen. It prints operations without a subject or tag, and only the sizes of the others.
     Default,
     /// Prints operations.
     Log,

@@ -20,7 +20,7 @@ pub(super) const DEAD_LETTERS_MIN: u64 = 4 << 20;
 #[derive(Debug, Clone, Args)]
 pub struct ExecutorFlags {
     /// Executor of committed operations. The data directory remembers http, exec and state-machine, and then needs this flag [default:
-    /// like log, but of an event with a subject it prints only the size, at a limited rate]
+    /// like log, but of an event with a subject or tag it prints only the size, at a limited rate]
     #[arg(long, env = "REPLICATOR_EXECUTOR", value_name = "EXECUTOR")]
     pub executor: Option<ExecutorKind>,
 

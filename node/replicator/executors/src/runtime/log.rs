@@ -1,7 +1,7 @@
 //! The `log` executor: a line on stdout for each operation that it does not pass over. No such line is ever dropped.
 //!
-//! The default executor does the same for operations without a subject. Of the others it prints only the size, at a limited rate, and
-//! without waiting for stdout.
+//! The default executor does the same for operations without a subject or tag. Of the others it prints only the size, at a limited rate,
+//! and without waiting for stdout.
 
 use std::fmt::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -80,7 +80,7 @@ impl StdoutExecutor {
                 }
                 match &self.size_lines {
                     _ if is_passed_over(operation) => {}
-                    Some(size_lines) if !operation.subject().is_empty() => {
+                    Some(size_lines) if !(operation.subject().is_empty() && operation.tags().is_empty()) => {
                         size_lines.log(EventSizeLine {
                             node: self.node,
                             bytes: operation.data.len(),
@@ -216,7 +216,7 @@ impl fmt::Display for ExecutedOperationLine<'_> {
     }
 }
 
-/// The log line of the default executor for an event with a subject.
+/// The log line of the default executor for an event with a subject or tag.
 pub(super) struct EventSizeLine {
     node: NodeNumber,
     bytes: usize,

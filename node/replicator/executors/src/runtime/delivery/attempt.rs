@@ -87,6 +87,7 @@ fn delivered<'a>(
         time: raftlog_delivery::rfc3339(attributes.time.0),
         submitter: attributes.submitter.as_str(),
         headers: DeliveryHeaders(attributes.envelope.headers().collect()),
+        tags: attributes.envelope.tags().iter().collect(),
     });
     let derived_id = operation
         .attributes

@@ -41,6 +41,8 @@ struct DeadLetterRecord<'a> {
 struct DeadLetterAttributes<'a> {
     subject: &'a str,
     headers: BTreeMap<&'a str, &'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<&'a str>,
     /// RFC 3339; `null` beyond the year 9999.
     time: Option<String>,
     submitter: &'a str,
@@ -52,6 +54,7 @@ impl<'a> DeadLetterAttributes<'a> {
         Self {
             subject: attributes.envelope.subject(),
             headers: attributes.envelope.headers().collect(),
+            tags: attributes.envelope.tags().iter().collect(),
             time: raftlog_delivery::rfc3339(attributes.time.0),
             submitter: attributes.submitter.as_str(),
             submission_continues: attributes.continues,
@@ -244,8 +247,9 @@ mod tests {
             serde_json::json!({"index": 4, "term": 7, "attempts": 2, "error": error, "operation": "eHh4"});
         assert_eq!(letter, expected);
 
+        let tags = raftlog_model::attributes::TagSet::new(["b", "a"]).unwrap();
         let attributes = OperationAttributes {
-            envelope: EncodedSubjectAndHeaders::new("orders/42", [("type", "paid")]).unwrap(),
+            envelope: EncodedSubjectAndHeaders::tagged("orders/42", tags.tags(), [("type", "paid")]).unwrap(),
             time: UnixMicros(1_000_002),
             submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
             continues: true,
@@ -261,7 +265,7 @@ mod tests {
         let expected = serde_json::json!({
             "index": 5, "term": 7, "attempts": 1, "error": "no", "operation": "eHh4",
             "subject": "orders/42", "headers": {"type": "paid"}, "time": "1970-01-01T00:00:01.000002Z",
-            "submitter": "cn:billing", "submission_continues": true,
+            "submitter": "cn:billing", "submission_continues": true, "tags": ["a", "b"],
         });
         assert_eq!(letter, expected);
     }

@@ -439,6 +439,7 @@ fn applied(operation: LogOperation) -> AppliedOperation {
         submitter: attributes.submitter.as_str().to_owned(),
         submission_continues: attributes.continues,
         derived_id: attributes.envelope.derived_id().unwrap_or_default().to_owned(),
+        tags: attributes.envelope.tags().to_vec(),
         ..plain
     }
 }
