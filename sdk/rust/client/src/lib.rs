@@ -1,9 +1,10 @@
 //! Client library of the Raft Log Replicator.
 //!
-//! - [`Client::append`] appends operations exactly once: with subjects and headers, atomically and on conditions. It retries with backoff
-//!   until a timeout, and concurrent calls share requests.
+//! - [`Client::append`] appends operations exactly once: with subjects, tags and headers, atomically and on conditions. It retries with
+//!   backoff until a timeout, and concurrent calls share requests.
+//! - [`Client::command`] reads the events of a subject or a [`Filter`], decides, and appends unless they have changed.
 //! - [`OperationLog`] reads and watches the committed operations: all of them, or a [`Selection`]. It also
-//!   [lists the subjects](OperationLog::subjects). Concurrent reads of exact subjects share requests.
+//!   [lists the subjects](OperationLog::subjects). Concurrent reads of exact subjects or of tags share requests.
 //! - [`Client::consume`] runs a worker of a [`consumer`]: a handler gets the operations of each subject in order.
 //! - [`Client`] also queries executors and changes the cluster.
 //! - [`testing::DevServer`] starts a cluster for a test.
@@ -38,22 +39,35 @@
 //! An event-sourced service reads a subject, decides, and appends only if nobody else has changed the subject meanwhile:
 //!
 //! ```no_run
-//! use raftlog_client::{Append, AppendError, Client, Error, NewOperation, Selection};
+//! use raftlog_client::{Append, Client, NewOperation};
 //!
-//! # async fn example(client: Client) -> Result<(), Error> {
-//! let (log, order) = (client.log(), "orders/42");
-//! loop {
-//!     let history = log.read_selected(Selection::new().subject(order)).collect().await?;
-//!     if history.operations.iter().any(|event| event.data == "shipped") {
-//!         break;
+//! # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let cancel = client.command("orders/42", |events| {
+//!     if events.iter().any(|event| event.data == "shipped") {
+//!         return Err("the order has been shipped");
 //!     }
-//!     let event = NewOperation::new("cancelled").subject(order).header("reason", "customer");
-//!     match client.append(Append::new([event]).unchanged_since(order, history.searched_through)).await {
-//!         Ok(appended) => break println!("cancelled at index {}", appended.first_index),
-//!         Err(AppendError::ConditionFailed { .. }) => {}
-//!         Err(error) => return Err(error.into()),
+//!     Ok(Append::new([NewOperation::new("cancelled").header("reason", "customer")]))
+//! });
+//! cancel.await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Tags guard a rule that spans subjects. A course has 30 seats, and a student takes at most 5 courses:
+//!
+//! ```no_run
+//! use raftlog_client::{Append, Client, Filter, NewOperation};
+//!
+//! # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let (course, student) = ("course:1", "student:7");
+//! let enrol = client.command(Filter::new().tags([course]).tags([student]), |events| {
+//!     let count = |tag| events.iter().filter(|event| event.tags.iter().any(|own| own == tag)).count();
+//!     if count(course) >= 30 || count(student) >= 5 {
+//!         return Err("no seat, or too many courses");
 //!     }
-//! }
+//!     Ok(Append::new([NewOperation::new("enrolled").tags([course, student])]))
+//! });
+//! enrol.await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -68,6 +82,7 @@ mod append;
 mod cause;
 mod channels;
 mod client;
+mod command;
 mod connection;
 pub mod consumer;
 mod credentials;
@@ -76,6 +91,7 @@ mod endpoint;
 mod erasures;
 mod error;
 mod execution;
+mod filter;
 mod holder_search;
 mod in_flight;
 mod leader_preference;
@@ -103,9 +119,11 @@ pub use append::{
     ScheduleReceipt,
 };
 pub use client::{Client, Committed, QueryAnswer, Receipt, Submission, WaitFor};
+pub use command::{Command, CommandError};
 pub use credentials::Credentials;
 pub use endpoint::{ENDPOINTS_MAX, Endpoint};
 pub use error::{Class, Error, classify};
+pub use filter::Filter;
 pub use in_flight::Answered;
 pub use operation_log::{Batch, OperationLog, Watch};
 pub use options::Options;

@@ -4,19 +4,21 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use raftlog_proto::v1::LoggedOperation;
 
+use crate::filter::Filter;
+
 /// Selects operations for [`OperationLog::read_selected`](crate::OperationLog::read_selected) and
 /// [`OperationLog::watch_selected`](crate::OperationLog::watch_selected).
 ///
-/// An operation is selected if it matches any of the subjects and prefixes, of which there can be 64. Without any, all are selected.
+/// It has a [`Filter`], which converts into it, and a range. Without subjects, prefixes and tags, all operations of the range are selected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Selection {
-    pub(crate) subjects: Vec<String>,
-    pub(crate) prefixes: Vec<String>,
+    pub(crate) filter: Filter,
     pub(crate) from_index: u64,
     pub(crate) resume_token: Option<String>,
     /// 0 without a time, and once a replicator has found its index.
     pub(crate) since_micros: u64,
+    pub(crate) until_micros: Option<u64>,
     pub(crate) to_index: u64,
     pub(crate) count: ReadResultLimit,
     pub(crate) allow_stale: bool,
@@ -36,21 +38,32 @@ pub(crate) enum ReadResultLimit {
 }
 
 impl Selection {
-    /// All operations from index 1 on, until subjects or prefixes are added.
+    /// All operations from index 1 on, until subjects, prefixes or tags are added.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Adds the operations with this subject.
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
-        self.subjects.push(subject.into());
+        self.filter = self.filter.subject(subject);
         self
     }
 
     /// Adds the operations whose subject begins with this text.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.prefixes.push(prefix.into());
+        self.filter = self.filter.prefix(prefix);
         self
+    }
+
+    /// Adds an alternative of tags, as [`Filter::tags`] does.
+    pub fn tags(mut self, tags: impl IntoIterator<Item: AsRef<str>>) -> Self {
+        self.filter = self.filter.tags(tags);
+        self
+    }
+
+    /// Its subjects, prefixes and tags, for [`Append::filter_unchanged_since`](crate::Append::filter_unchanged_since).
+    pub fn filter(&self) -> Filter {
+        self.filter.clone()
     }
 
     /// Starts at this index instead of 1.
@@ -63,8 +76,13 @@ impl Selection {
     /// Starts with the first operation at or after this time, but not before [`Selection::from_index`]. If there is none yet, it starts
     /// with the next operation.
     pub fn since(mut self, time: SystemTime) -> Self {
-        let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        self.since_micros = u64::try_from(nanos.div_ceil(1_000)).unwrap_or(u64::MAX);
+        self.since_micros = first_micros_from(time);
+        self
+    }
+
+    /// For reads, and watches with `until_current`: ends before the first operation at or after this time. It does not wait for the time.
+    pub fn until(mut self, time: SystemTime) -> Self {
+        self.until_micros = Some(first_micros_from(time));
         self
     }
 
@@ -121,13 +139,31 @@ impl Selection {
     }
 
     pub(crate) fn has_filter(&self) -> bool {
-        !self.subjects.is_empty() || !self.prefixes.is_empty()
+        !self.filter.is_empty()
     }
 
     /// Whether a read of it can use `ReadMany`. That call waits for the leader, so reads that may succeed without a leader do not.
     pub(crate) fn is_load(&self) -> bool {
-        let has_only_subjects = !self.subjects.is_empty() && self.prefixes.is_empty();
-        has_only_subjects && self.since_micros == 0 && self.to_index == 0 && !self.allow_stale
+        let Filter {
+            subjects,
+            prefixes,
+            tags,
+            ..
+        } = &self.filter;
+        let is_narrow = !tags.is_empty() || (!subjects.is_empty() && prefixes.is_empty());
+        let has_time = self.since_micros != 0 || self.until_micros.is_some();
+        is_narrow && !has_time && self.to_index == 0 && !self.allow_stale
+    }
+
+    /// The part of it that a server has ignored if it sends this operation. One that does not know a field drops it.
+    pub(crate) fn ignored_by(&self, operation: &LoggedOperation) -> Option<&'static str> {
+        if !self.filter.tags.is_empty() && operation.tags.is_empty() {
+            return Some("a filter by tags");
+        }
+        let is_late = self
+            .until_micros
+            .is_some_and(|until| operation.time_micros >= until);
+        is_late.then_some("a read until a time")
     }
 
     /// Whether it has a filter or a count, so that the indexes of its operations may have gaps.
@@ -139,6 +175,21 @@ impl Selection {
     pub(crate) fn has_end(&self) -> bool {
         self.to_index != 0 || self.count != ReadResultLimit::All
     }
+}
+
+impl From<Filter> for Selection {
+    fn from(filter: Filter) -> Self {
+        Self {
+            filter,
+            ..Self::default()
+        }
+    }
+}
+
+/// The first Unix time in microseconds that is not before `time`.
+fn first_micros_from(time: SystemTime) -> u64 {
+    let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+    u64::try_from(nanos.div_ceil(1_000)).unwrap_or(u64::MAX)
 }
 
 impl ReadResultLimit {

@@ -10,13 +10,13 @@ use crate::error::Error;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AppendError {
-    /// A subject has changed. Nothing was appended: read it again, and decide again.
+    /// An operation that a condition selects has come meanwhile. Nothing was appended: read it again, and decide again.
     #[error("{message}")]
     #[non_exhaustive]
     ConditionFailed {
-        /// The subject of the condition.
+        /// The subject of that operation; empty if it has none.
         subject: String,
-        /// Index of its last operation.
+        /// Its index. For a condition on one subject, it is the last such operation.
         index: u64,
         /// The error message.
         message: String,
@@ -66,7 +66,7 @@ pub enum AppendError {
         message: String,
     },
     /// The operations may have been appended, or may still be. It is safe to repeat the call if it has an idempotency key, or a
-    /// condition on a subject of its own operations.
+    /// condition that selects one of its own operations.
     #[error(transparent)]
     Unknown(Error),
 }

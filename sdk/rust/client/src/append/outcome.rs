@@ -39,9 +39,12 @@ pub(crate) fn read(
         reason::CONDITION_FAILED => {
             let subject = outcome.error_metadata.get("subject").cloned().unwrap_or_default();
             let index = number(&outcome, "index");
+            let change = match one_line(&subject, MESSAGE_CHARS_MAX).as_str() {
+                "" => format!("the operation at index {index} matches it"),
+                subject => format!("{subject} has changed, last at index {index}"),
+            };
             let message = format!(
-                "the condition failed: {} has changed, last at index {index} [{}]; nothing was appended, read it again",
-                one_line(&subject, MESSAGE_CHARS_MAX),
+                "the condition failed: {change} [{}]; nothing was appended, read it again",
                 reason::CONDITION_FAILED
             );
             Ok(Err(AppendError::ConditionFailed {

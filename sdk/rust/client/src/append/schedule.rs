@@ -8,7 +8,7 @@ use raftlog_proto::{
 };
 
 use super::{Append, AppendError, Appended, NewOperation};
-use crate::client::Client;
+use crate::{client::Client, filter::Filter};
 
 const NANOS_PER_MICRO: u128 = 1_000;
 
@@ -66,12 +66,18 @@ impl ScheduleReceipt {
 
 impl Append {
     /// Also sets a schedule, like [`Client::set_schedule`]. The setting is a further operation of the submission.
-    pub fn set_schedule(self, name: &str, time: impl Into<ScheduleDueTime>, operation: NewOperation) -> Self {
+    pub fn set_schedule(
+        mut self,
+        name: &str,
+        time: impl Into<ScheduleDueTime>,
+        operation: NewOperation,
+    ) -> Self {
+        self.problem = self.problem.or(operation.problem);
         let v1::NewOperation {
             data,
             subject,
             headers,
-        } = operation.0;
+        } = operation.message;
         let time = time.into().in_micros();
         self.with_schedule(&subject, name, |submission, schedule| {
             submission.operations.push(schedule.setting(time, &data, headers));
@@ -88,11 +94,9 @@ impl Append {
     /// Adds the condition that a schedule was not set, cancelled or fired above `index`. 0 means that it was never used.
     pub fn schedule_unchanged_since(self, subject: &str, name: &str, index: u64) -> Self {
         self.with_schedule(subject, name, |submission, schedule| {
-            submission.conditions.push(v1::Condition {
-                subject: schedule.to_string(),
-                unchanged_since: index,
-                ..Default::default()
-            });
+            submission
+                .conditions
+                .push(Filter::from(schedule.to_string()).into_condition(index));
         })
     }
 
@@ -135,7 +139,7 @@ impl Client {
         time: impl Into<ScheduleDueTime>,
         operation: NewOperation,
     ) -> Result<Option<ScheduleReceipt>, AppendError> {
-        let append = Append::new([]).schedule_unchanged_since(&operation.0.subject, name, fired_index);
+        let append = Append::new([]).schedule_unchanged_since(&operation.message.subject, name, fired_index);
         match self.append(append.set_schedule(name, time, operation)).await {
             Ok(appended) => Ok(Some(ScheduleReceipt::of(&appended))),
             Err(AppendError::ConditionFailed { .. }) => Ok(None),

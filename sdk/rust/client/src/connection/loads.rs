@@ -1,4 +1,4 @@
-//! Carries loads, which are linearizable reads of exact subjects, in `ReadMany`.
+//! Carries loads, which are linearizable reads of exact subjects or of tags, in `ReadMany`.
 //!
 //! A lone load is sent at once by its own task. Concurrent loads of a connection join a batch, which is closed before it is sent: a later
 //! load could otherwise miss an append. Time limits, retries and the choice of the member stay with each caller.
@@ -23,7 +23,7 @@ use crate::{
 
 /// Maximum number of loads in a batch.
 const BATCH_LOADS_MAX: usize = 256;
-/// Maximum size of the subjects of a batch. A longer load uses `Read`, so that it cannot make a shared call fail as a whole.
+/// Maximum size of the filters of a batch. A longer load uses `Read`, so that it cannot make a shared call fail as a whole.
 const BATCH_SUBJECT_BYTES_MAX: usize = 32 << 10;
 /// The size of the tag and the length of an encoded subject.
 const SUBJECT_OVERHEAD_BYTES: usize = 3;
@@ -105,10 +105,12 @@ impl SubjectReadBatcher {
         connection: &GrpcConnection,
         read: ReadRequest,
     ) -> BatchedSubjectReadOutcome {
-        let subjects = read.subjects.iter();
-        let bytes: usize = subjects
-            .map(|subject| subject.len() + SUBJECT_OVERHEAD_BYTES)
-            .sum();
+        let texts = read
+            .subjects
+            .iter()
+            .chain(&read.subject_prefixes)
+            .chain(&read.tags);
+        let bytes: usize = texts.map(|text| text.len() + SUBJECT_OVERHEAD_BYTES).sum();
         if bytes > BATCH_SUBJECT_BYTES_MAX || self.is_unsupported(Instant::now()) {
             return BatchedSubjectReadOutcome::NeedsStream;
         }

@@ -206,11 +206,7 @@ impl Watch {
 
     async fn receive(&mut self, empty_batches: EmptyBatchPolicy) -> Result<Option<Batch>, Error> {
         let wants_progress = empty_batches == EmptyBatchPolicy::Return;
-        if matches!(self.mode, LogReadMode::Watch { .. }) && self.selection.has_end() {
-            return Err(Error::Invalid(
-                "to_index, limit and last apply only to reads that start at an index".to_owned(),
-            ));
-        }
+        self.check_selection()?;
         while !self.ended {
             let Some(mut connection) = self.source.take() else {
                 if self.selection.count.is_zero() {
@@ -239,6 +235,7 @@ impl Watch {
             };
             match message {
                 Ok(Some((batch, searched))) => {
+                    self.check_support(&endpoint, &batch)?;
                     let has_limit = connection.has_limit;
                     self.source = Some(connection);
                     self.progressed();
@@ -261,6 +258,32 @@ impl Watch {
             }
         }
         Ok(None)
+    }
+
+    fn check_selection(&self) -> Result<(), Error> {
+        let problem = if matches!(self.mode, LogReadMode::Watch { .. }) && self.selection.has_end() {
+            "to_index, limit and last apply only to reads that start at an index"
+        } else if !self.is_finite() && self.selection.until_micros.is_some() {
+            "until applies only to reads, and to watches with until_current"
+        } else {
+            return self.selection.filter.check();
+        };
+        Err(Error::Invalid(problem.to_owned()))
+    }
+
+    /// Fails if a batch shows that its server has ignored a part of the selection.
+    fn check_support(&self, server: &Endpoint, batch: &Batch) -> Result<(), Error> {
+        let Some(ignored) = batch
+            .operations
+            .iter()
+            .find_map(|it| self.selection.ignored_by(it))
+        else {
+            return Ok(());
+        };
+        let reason = reason::FEATURE_UNAVAILABLE.to_owned();
+        let message =
+            format!("cannot read from {server}: the server is too old for {ignored} [{reason}]; upgrade it");
+        Err(Error::Refused { reason, message })
     }
 
     /// Waits for the next message that is no keep-alive. The timeout applies only to finite streams, as others may have nothing to send.
@@ -443,16 +466,16 @@ impl Watch {
             from_index: self.next_index.unwrap_or_default(),
             to_index: selection.to_index,
             allow_stale: selection.allow_stale,
-            subjects: selection.subjects.clone(),
-            subject_prefixes: selection.prefixes.clone(),
+            subjects: selection.filter.subjects.clone(),
+            subject_prefixes: selection.filter.prefixes.clone(),
+            tags: selection.filter.tags.clone(),
             limit,
             last,
             since_micros: selection.since_micros,
+            until_micros: selection.until_micros,
             skip_expired: selection.skip_expired,
             expired_through: selection.expired_through,
             expiry_checksum: selection.expiry_checksum,
-            tags: Default::default(),
-            until_micros: Default::default(),
         }
     }
 
@@ -470,16 +493,16 @@ impl Watch {
             resume_token: self.resume_token.clone().unwrap_or_default(),
             keep_alive: !until_current,
             archiver: self.is_archiver,
-            subjects: selection.subjects.clone(),
-            subject_prefixes: selection.prefixes.clone(),
+            subjects: selection.filter.subjects.clone(),
+            subject_prefixes: selection.filter.prefixes.clone(),
+            tags: selection.filter.tags.clone(),
             since_micros: selection.since_micros,
+            until_micros: selection.until_micros,
             skip_expired: selection.skip_expired,
             expired_through: selection.expired_through,
             expiry_checksum: selection.expiry_checksum,
             with_holes: self.is_archiver && !selection.has_filter(),
             feature_level_max: ARCHIVER_FEATURE_LEVEL,
-            tags: Default::default(),
-            until_micros: Default::default(),
         }
     }
 

@@ -5,7 +5,7 @@ use tonic::{Request, Response, Status};
 
 use super::{BatchableSubmission, Content};
 use crate::{
-    append::{AppendError, Appended, operation_bytes, outcome},
+    append::{AppendError, Appended, condition_bytes, operation_bytes, outcome},
     client::{WaitFor, wire_wait_for},
     connection::{GrpcConnection, operations},
 };
@@ -18,7 +18,7 @@ const NEARLY_FULL_BYTES: usize = 2 << 20;
 
 impl Content for AppendSubmission {
     fn bytes(&self) -> usize {
-        let conditions = self.conditions.iter().map(|condition| condition.subject.len());
+        let conditions = self.conditions.iter().map(condition_bytes);
         self.operations
             .iter()
             .map(|operation| operation_bytes(operation) + HEADER_BYTES * operation.headers.len())
