@@ -7,7 +7,7 @@ const LATE_MAX_MS = 6_000;
 
 // By the status of the answer. Each refusal is a line in the audit log, so the page seldom repeats a forbidden request.
 const FAILURES = {
-  400: { state: 'Invalid', advice: 'This cannot be read. Correct the prefix, or the address of this page.', retryMs: null },
+  400: { state: 'Invalid', advice: 'This cannot be read. Correct the prefix, the tags, or the address of this page.', retryMs: null },
   403: {
     state: 'Forbidden',
     advice: 'This page may not read these events. Its server needs the permission “read”. If that is limited to some prefixes, enter one of them.',

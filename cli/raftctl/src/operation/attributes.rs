@@ -1,4 +1,4 @@
-//! The subject, headers, time and submitter of an operation, as all commands show them.
+//! The subject, tags, headers, time and submitter of an operation, as all commands show them.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,12 @@ use serde::Serialize;
 
 use crate::terminal::text;
 
-/// Empty fields are present, except for `erased`.
+/// Empty fields are present, except for `tags` and `erased`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct OperationMetadataJson {
     pub(crate) subject: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<String>,
     pub(crate) headers: BTreeMap<String, String>,
     /// `None` for operations from before feature level 3.
     pub(crate) time: Option<String>,
@@ -24,6 +26,7 @@ impl OperationMetadataJson {
     pub(crate) fn of(operation: &LoggedOperation) -> Self {
         Self {
             subject: operation.subject.clone(),
+            tags: operation.tags.clone(),
             headers: operation.headers.clone(),
             time: time(operation.time_micros),
             submitter: operation.submitter.clone(),
@@ -45,6 +48,7 @@ impl OperationMetadataJson {
             .iter()
             .map(|(name, value)| format!("header {name}={value}"));
         let parts: Vec<String> = named
+            .chain(self.tags.iter().map(|tag| format!("tag {tag}")))
             .chain(headers)
             .map(|part| text::printable(part.as_bytes()))
             .collect();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
+use raftlog_model::attributes::TagSet;
 use raftlog_proto::v1::AppliedOperation;
 
 use crate::{operation::json_fields::JsonFields, terminal::text};
@@ -23,11 +24,12 @@ const POSITION_FIELDS: [&str; 6] = [
 /// A pull has leases, which have operations.
 const NESTING_MAX: usize = 2;
 
-/// An operation as a line shows it. Its limits are not checked.
+/// An operation as a line shows it. Only the limits of its tags are checked.
 #[derive(Debug, Default)]
 pub(crate) struct JsonLineOperation {
     pub(crate) data: Bytes,
     pub(crate) subject: String,
+    pub(crate) tags: TagSet,
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) submitter: String,
     pub(crate) time: Option<String>,
@@ -75,6 +77,7 @@ pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>> {
     let applied = whole.map(|printed| AppliedOperation {
         data: printed.data,
         subject: printed.subject,
+        tags: printed.tags.tags().to_vec(),
         headers: printed.headers,
         submitter: printed.submitter,
         ..AppliedOperation::default()
@@ -149,9 +152,11 @@ fn take_operation(
         return check_without_data(fields).map(|()| None);
     };
     let is_dead_letter = fields.has("attempts");
+    let tags: Option<Vec<String>> = fields.take("tags", "an array of strings")?;
     Ok(Some(JsonLineOperation {
         data: data.into(),
         subject: fields.take_text("subject")?.unwrap_or_default(),
+        tags: TagSet::new(tags.iter().flatten()).context("`tags`")?,
         headers: fields
             .take("headers", "an object whose values are strings")?
             .unwrap_or_default(),
@@ -229,8 +234,7 @@ mod tests {
 
     #[test]
     fn all_reads_give_the_same_operation() {
-        let attributes =
-            r#""index":7,"subject":"s","headers":{"h":"v"},"time":null,"submission_continues":true"#;
+        let attributes = r#""index":7,"subject":"s","tags":["b","a"],"headers":{"h":"v"},"time":null,"submission_continues":true"#;
         for (form, data) in [
             (r#"{@,"operation":"abcd","resume_token":"1.f"}"#, &b"abcd"[..]),
             (r#"{@,"operation_hex":"ff"}"#, b"\xff"),
@@ -250,6 +254,7 @@ mod tests {
             let expected = AppliedOperation {
                 data: data.to_vec().into(),
                 subject: "s".to_owned(),
+                tags: vec!["a".to_owned(), "b".to_owned()],
                 headers: [("h".to_owned(), "v".to_owned())].into(),
                 ..AppliedOperation::default()
             };

@@ -46,9 +46,10 @@ pub(crate) struct LoggedOperationView {
 /// The columns of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OperationColumns {
-    /// With time and subject only in a terminal, as the columns that scripts read never change.
+    /// With time, subject and tags only in a terminal, as the columns that scripts read never change.
     Usual,
     WithSubjects,
+    WithSubjectsAndTags,
 }
 
 pub(crate) fn print(
@@ -79,13 +80,16 @@ pub(crate) fn print_with(
     }
     let view = view(operation, resume_token);
     let mut cells = vec![("INDEX", 8, index.to_string()), ("TERM", 6, term.to_string())];
-    if columns == OperationColumns::WithSubjects || *IS_TERMINAL {
+    if columns != OperationColumns::Usual || *IS_TERMINAL {
         let subject = Some(text::printable(subject.as_bytes())).filter(|subject| !subject.is_empty());
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         cells.push(("TIME", 27, or_dash(view.attributes.time.clone())));
         cells.push(("SUBJECT", 16, or_dash(subject)));
     }
     cells.extend(type_cell(operation));
+    if columns == OperationColumns::WithSubjectsAndTags || *IS_TERMINAL {
+        cells.push(("TAGS", 20, tags_of(operation)));
+    }
     cells.push(("OPERATION", 0, content(operation)));
     records.record(output, &view, &cells, data)
 }
@@ -113,6 +117,13 @@ pub(crate) fn type_cell(operation: &LoggedOperation) -> Option<(&'static str, us
 fn type_of(operation: &LoggedOperation) -> String {
     let value = operation.headers.get("type").filter(|value| !value.is_empty());
     value.map_or_else(|| "-".to_owned(), |value| text::printable(value.as_bytes()))
+}
+
+fn tags_of(operation: &LoggedOperation) -> String {
+    if operation.tags.is_empty() {
+        return "-".to_owned();
+    }
+    text::printable(operation.tags.join(",").as_bytes())
 }
 
 /// The data in one line for people.
@@ -146,13 +157,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn type_cannot_drive_a_terminal() {
+    fn type_and_tags_cannot_drive_a_terminal() {
         let mut operation = LoggedOperation::default();
         assert_eq!(type_of(&operation), "-");
         operation
             .headers
             .insert("type".to_owned(), "paid\u{202e}".to_owned());
         assert_eq!(type_of(&operation), r"paid\xE2\x80\xAE");
+        operation.tags = vec!["a".to_owned(), "b\u{202e}".to_owned()];
+        assert_eq!(tags_of(&operation), r"a,b\xE2\x80\xAE");
     }
 
     #[test]

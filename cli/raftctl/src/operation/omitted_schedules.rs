@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use raftlog_archive::schedule_count::PendingScheduleCounter;
 use raftlog_client::{Error, OperationLog, ScheduleListQuery, Selection};
+use raftlog_model::attributes::{TagFilter, TagSet};
 use raftlog_proto::{
     SUBJECT_BYTES_MAX,
     schedule::{SCHEDULE_PREFIX, ScheduleSubject},
@@ -33,10 +35,19 @@ pub(crate) struct OmittedSchedules {
     /// The prefixes that would select them.
     pub(crate) prefixes: Vec<String>,
     queries: Vec<ScheduleListQuery>,
+    /// Only the schedules whose operations will match these count.
+    tags: Option<TagFilter>,
 }
 
 impl OmittedSchedules {
-    pub(crate) fn of_filter(subjects: &[String], prefixes: &[String]) -> Self {
+    /// A filter with tags selects no schedule, whatever its prefixes are.
+    pub(crate) fn of_tagged_filter(
+        subjects: &[String],
+        prefixes: &[String],
+        tags: Option<TagFilter>,
+    ) -> Self {
+        let has_only_tags = tags.is_some() && subjects.is_empty() && prefixes.is_empty();
+        let prefixes = if has_only_tags { &[String::new()] } else { prefixes };
         let is_of_user = |text: &&String| !text.starts_with('$');
         let of_subjects = subjects.iter().filter(is_of_user).map(|subject| {
             let prefix = ScheduleSubject { subject, name: "" }.to_string();
@@ -48,13 +59,24 @@ impl OmittedSchedules {
                 ScheduleListQuery::of_prefix(prefix),
             )
         });
-        let is_selected = |needed: &str| prefixes.iter().any(|given| needed.starts_with(given.as_str()));
+        let is_selected =
+            |needed: &str| tags.is_none() && prefixes.iter().any(|given| needed.starts_with(given.as_str()));
         // A subject that leaves no room for a name has no schedules.
         let omitted = of_subjects
             .chain(of_prefixes)
             .filter(|(needed, _)| needed.len() < SUBJECT_BYTES_MAX && !is_selected(needed));
         let (prefixes, queries) = omitted.unzip();
-        Self { prefixes, queries }
+        Self {
+            prefixes,
+            queries,
+            tags,
+        }
+    }
+
+    /// Whether a setting with these tags counts.
+    pub(crate) fn has_tags(&self, tags: &[String]) -> bool {
+        let matches = |filter: &TagFilter| TagSet::new(tags).is_ok_and(|own| filter.matches(own.tags()));
+        self.tags.as_ref().is_none_or(matches)
     }
 
     pub(crate) fn covers(&self, subject: &str) -> bool {
@@ -77,7 +99,7 @@ impl OmittedSchedules {
                         to: None,
                         is_limited: false,
                         is_stale: false,
-                    } => self.are_listed(log, from).await,
+                    } if self.tags.is_none() => self.are_listed(log, from).await,
                     _ => self.are_set(log, from, end).await,
                 }
             }
@@ -103,7 +125,7 @@ impl OmittedSchedules {
         Ok(false)
     }
 
-    /// Reads the operations of the schedules, because the list shows only the present, and needs a leader.
+    /// Reads the operations of the schedules, because the list shows only the present and no tags, and needs a leader.
     async fn are_set(&self, log: &OperationLog, from: u64, end: ExportEnd) -> Result<bool, Error> {
         let to = end.to.unwrap_or(u64::MAX);
         if from > to {
@@ -121,10 +143,14 @@ impl OmittedSchedules {
                 if operation.index > to {
                     return Ok(pending.count().count > 0);
                 }
-                if end.is_limited {
+                if !self.has_tags(&operation.tags) {
+                    // It ends or replaces what was set.
+                    pending.add(&operation.subject, UnixMicros(0), &Bytes::new());
+                } else if end.is_limited {
                     return Ok(true);
+                } else {
+                    pending.add(&operation.subject, UnixMicros(0), &operation.data);
                 }
-                pending.add(&operation.subject, UnixMicros(0), &operation.data);
             }
         }
         Ok(true)
@@ -135,7 +161,7 @@ impl OmittedSchedules {
 pub(crate) fn advice(prefixes: &[String]) -> String {
     let flag = |prefix: &String| format!("--prefix {}", crate::terminal::text::quote(prefix.as_bytes()));
     let flags: Vec<String> = prefixes.iter().map(flag).collect();
-    format!("export with {} too", flags.join(" "))
+    format!("export with {} too, and without --tags", flags.join(" "))
 }
 
 /// For an export without a line that could say it.
@@ -153,9 +179,23 @@ mod tests {
     #[test]
     fn schedules_are_omitted_unless_a_prefix_selects_them() {
         let prefixes = ["a/", "b/", "$schedule/b"].map(str::to_owned);
-        let omitted = OmittedSchedules::of_filter(&["s".to_owned(), "b1".to_owned()], &prefixes);
+        let omitted = OmittedSchedules::of_tagged_filter(&["s".to_owned(), "b1".to_owned()], &prefixes, None);
         assert_eq!(omitted.prefixes, ["$schedule/s#", "$schedule/a/"]);
         assert!(omitted.covers("$schedule/s#n") && !omitted.covers("$schedule/st#n"));
+    }
+
+    #[test]
+    fn tags_omit_every_schedule_that_has_them() {
+        let of = |prefixes: &[String]| {
+            OmittedSchedules::of_tagged_filter(&[], prefixes, TagFilter::parse(&["a"]).unwrap())
+        };
+        assert_eq!(
+            of(&["p".to_owned(), "$schedule/p".to_owned()]).prefixes,
+            ["$schedule/p"]
+        );
+        let omitted = of(&[]);
+        assert_eq!(omitted.prefixes, ["$schedule/"]);
+        assert!(omitted.has_tags(&["a".to_owned()]) && !omitted.has_tags(&["b".to_owned()]));
     }
 
     #[tokio::test]
@@ -167,7 +207,7 @@ mod tests {
             ..raftlog_client::Options::default()
         };
         let log = OperationLog::new(vec![endpoint], options).unwrap();
-        let omitted = OmittedSchedules::of_filter(&["s".to_owned()], &[]);
+        let omitted = OmittedSchedules::of_tagged_filter(&["s".to_owned()], &[], None);
         for to in [None, Some(1)] {
             let end = ExportEnd {
                 to,

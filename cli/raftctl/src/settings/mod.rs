@@ -6,4 +6,5 @@ pub(crate) mod credentials;
 pub(crate) mod declaration;
 pub(crate) mod flags;
 pub(crate) mod saved_clusters;
+pub(crate) mod tags;
 pub(crate) mod traced;

@@ -1,8 +1,8 @@
-// Shows one event: its index, time, subject, headers and data.
+// Shows one event: its index, time, subject, tags, headers and data.
 
 import { find, make, write } from '../dom.js';
 import { bytes, number } from '../words.js';
-import { addressOfSubject } from './address.js';
+import { addressOf, addressOfSubject } from './address.js';
 import { pieces } from './data.js';
 import { ask, query } from '../requests.js';
 import { fill, moment, plain, userText } from '../text.js';
@@ -29,6 +29,12 @@ function summary(event, hasSubject) {
   return line;
 }
 
+function tagLinks({ tags = [] }) {
+  const links = Object.assign(make('div', 'tags'), { role: 'group', ariaLabel: 'Tags', hidden: tags.length === 0 });
+  links.append(...tags.map((tag) => link('', addressOf({ tags: tag }), 'Events with this tag', userText(tag))));
+  return links;
+}
+
 function headers(event) {
   const list = make('dl');
   // The name of a header has no space, so no header can pose as the submitter.
@@ -43,7 +49,7 @@ function headers(event) {
 
 function stubItem(event, hasSubject) {
   const item = make('li', 'event');
-  item.append(summary(event, hasSubject), headers({ ...event, headers: {} }), make('p', 'erased quiet', 'Data and headers were erased.'));
+  item.append(summary(event, hasSubject), tagLinks(event), headers({ ...event, headers: {} }), make('p', 'erased quiet', 'Data and headers were erased.'));
   return { item, showData() {}, erased: true };
 }
 
@@ -78,7 +84,7 @@ export function eventItem(event, hasSubject) {
   // The keyboard can scroll it.
   content.tabIndex = 0;
   rest.append(note, more, Object.assign(link('', `/events/data/${event.index}`, '', 'Download all'), { download: '' }));
-  item.append(summary(event, hasSubject), headers(event), content, rest);
+  item.append(summary(event, hasSubject), tagLinks(event), headers(event), content, rest);
   showData();
   return { item, showData };
 }

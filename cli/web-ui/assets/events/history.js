@@ -82,7 +82,7 @@ function show() {
   find('expired').hidden = shown.expired_through === null;
   write(find('expired-through'), number(shown.expired_through ?? 0));
   const isEmpty = page?.events.length === 0 && failure === null && shown.expired_through === null;
-  const isAll = !view.subject && !view.prefix;
+  const isAll = !view.subject && !view.prefix && !view.tags;
   find('empty-log').hidden = !(isEmpty && isLive() && isAll && shown.kept_from === null);
   find('no-matches').hidden = !(isEmpty && isLive() && !isAll);
   find('empty-page').hidden = !(isEmpty && !isLive());
@@ -128,7 +128,7 @@ function failed(error) {
 
 function path() {
   const filter = view.subject ? { subject: view.subject } : { prefix: view.prefix };
-  return `/events/history${query({ ...filter, from: view.from || next, to: view.to, oldest: Boolean(view.from) })}`;
+  return `/events/history${query({ ...filter, tags: view.tags, from: view.from || next, to: view.to, oldest: Boolean(view.from) })}`;
 }
 
 export function reload() {
@@ -137,7 +137,7 @@ export function reload() {
 }
 
 export function showHistory(selected) {
-  const selection = (it) => JSON.stringify([it.subject, it.subject ? '' : it.prefix, it.from, it.to]);
+  const selection = (it) => JSON.stringify([it.subject, it.subject ? '' : it.prefix, it.tags, it.from, it.to]);
   const isSame = view !== null && selection(view) === selection(selected);
   view = selected;
   if (!isSame) {

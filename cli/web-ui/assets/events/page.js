@@ -10,14 +10,14 @@ import * as schedules from './schedules.js';
 import * as subjects from './subjects.js';
 import { plain, userText } from '../text.js';
 
-// The page waits this long for the next letter of a prefix.
+// The page waits this long for the next letter of a prefix or tag.
 const TYPING_MS = 250;
 
 let typing = null;
 
 // Links to all events, and to each prefix of the selection that ends with a slash.
-function showPath({ prefix, subject }) {
-  const prefixes = subject || prefix ? ['', ...parents(subject || prefix)] : [];
+function showPath({ prefix, subject, tags }) {
+  const prefixes = subject || prefix || tags ? ['', ...parents(subject || prefix)] : [];
   find('path').replaceChildren(...prefixes.flatMap((parent, position) => {
     const link = Object.assign(make('a'), { href: addressOf({ prefix: parent }) });
     link.append(parent ? userText(parent.slice(prefixes[position - 1].length)) : 'All events');
@@ -25,14 +25,19 @@ function showPath({ prefix, subject }) {
   }));
 }
 
+// The tags in the field. A comma that the user has just typed adds none.
+const typedTags = () => find('tags').value.split(',').filter(Boolean).join(',');
+
 function show() {
   clearTimeout(typing);
   const view = current();
-  const { prefix, subject } = view;
+  const { prefix, subject, tags } = view;
   if (find('prefix').value !== prefix) find('prefix').value = prefix;
-  const title = prefix ? ['Events of subjects that begin with ', userText(prefix)] : ['All events'];
-  find('history-title').replaceChildren(...(subject ? [userText(subject)] : title));
-  document.title = subject || prefix ? `${plain(subject || prefix)} · Events` : 'Events';
+  if (typedTags() !== tags) find('tags').value = tags;
+  const title = prefix ? ['Events of subjects that begin with ', userText(prefix)] : [tags ? 'Events' : 'All events'];
+  find('history-title').replaceChildren(...(subject ? [userText(subject)] : title), ...(tags ? [' tagged ', userText(tags)] : []));
+  document.title = [subject || prefix, tags, 'Events'].filter(Boolean).map(plain).join(' · ');
+  document.body.classList.toggle('of-tags', tags !== '');
   document.body.classList.toggle('of-subject', subject !== '');
   showPath(view);
   events.showHistory(view);
@@ -46,8 +51,17 @@ function go(address) {
   show();
 }
 
-function search() {
-  go(addressOf({ prefix: find('prefix').value }));
+// Follows what the user types into a field.
+function searchWith(field, selected) {
+  const search = () => go(addressOf({ ...selected(), tags: typedTags() }));
+  field.addEventListener('input', () => {
+    clearTimeout(typing);
+    typing = setTimeout(search, TYPING_MS);
+  });
+  field.form.addEventListener('submit', (event) => {
+    event.preventDefault();
+    search();
+  });
 }
 
 document.addEventListener('click', (event) => {
@@ -59,14 +73,8 @@ document.addEventListener('click', (event) => {
   continueAfter(link, find(staysInList ? 'subjects-title' : 'history-title'), { preventScroll: true });
   scrollTo(0, 0);
 });
-find('prefix').addEventListener('input', () => {
-  clearTimeout(typing);
-  typing = setTimeout(search, TYPING_MS);
-});
-find('search').addEventListener('submit', (event) => {
-  event.preventDefault();
-  search();
-});
+searchWith(find('prefix'), () => ({ prefix: find('prefix').value }));
+searchWith(find('tags'), () => ({ ...current(), from: '', to: '', order: '' }));
 find('retry').addEventListener('click', () => {
   events.reload();
   progress.reload();

@@ -1,4 +1,5 @@
-//! The data of the view of events: subjects, the history of a subject or a prefix, pending schedules, and how far consumers are with a subject.
+//! The data of the view of events: subjects, the history of a subject, a prefix or tags, pending schedules, and how far consumers are with
+//! a subject.
 
 mod query;
 mod routes;
@@ -103,6 +104,9 @@ pub struct UiLogEvent {
     pub time: Option<String>,
     /// Empty if it has none.
     pub subject: String,
+    /// In byte order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
     /// Empty for an anonymous client.
     pub submitter: String,
     /// By name.

@@ -18,6 +18,8 @@ pub struct UiSubjectsQuery {
 pub struct UiHistoryQuery {
     /// Their subjects.
     pub filter: UiSubjectFilter,
+    /// Tags that they all have, joined by commas.
+    pub tags: Option<String>,
     /// The start of the range. At least 1.
     pub from: u64,
     /// The end of the range; `None` for the end of the log.
@@ -53,6 +55,7 @@ impl UiHistoryQuery {
         let prefix = text(query, "prefix")?.map(UiSubjectFilter::Prefix);
         Ok(Self {
             filter: subject.or(prefix).unwrap_or(UiSubjectFilter::All),
+            tags: text(query, "tags")?,
             from: index(query, "from")?.unwrap_or(1),
             to: index(query, "to")?,
             is_oldest: text(query, "oldest")?.is_some_and(|value| value == "true"),
@@ -68,11 +71,12 @@ mod tests {
     fn parameters_are_decoded_or_refused() {
         let expected = UiHistoryQuery {
             filter: UiSubjectFilter::Subject("a b+&=/ä".to_owned()),
+            tags: Some("a:1,b".to_owned()),
             from: 1,
             to: Some(7),
             is_oldest: true,
         };
-        let query = "prefix=a&subject=a+b%2B%26=/%C3%A4&from=&to=7&oldest=true";
+        let query = "prefix=a&subject=a+b%2B%26=/%C3%A4&tags=a%3A1%2Cb&from=&to=7&oldest=true";
         assert_eq!(UiHistoryQuery::parse(query), Ok(expected));
         assert_eq!(
             UiHistoryQuery::parse("subject=").unwrap().filter,

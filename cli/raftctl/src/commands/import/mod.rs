@@ -31,6 +31,7 @@ mod splitter;
 mod submission;
 mod summary;
 mod survey;
+mod tags;
 
 use std::{cell::RefCell, fs::File, path::PathBuf, sync::Arc, time::Duration};
 
@@ -61,6 +62,9 @@ pub(crate) struct ImportArgs {
     /// Format of the input; raftlog is what raftctl and the HTTP API print [default: recognized by the fields]
     #[arg(long, value_enum, value_name = "FORMAT", ignore_case = true)]
     format: Option<ImportFormat>,
+    /// Give each event that has this header the tag HEADER:VALUE; can be repeated
+    #[arg(long, value_name = "HEADER", value_parser = tags::header_name)]
+    tag_from: Vec<String>,
     /// Append nothing, and only check and count
     #[arg(long)]
     dry_run: bool,
@@ -142,13 +146,20 @@ async fn import(
             surveyed = survey::run(file, arguments) => surveyed?,
             never = notice, if is_pipe => match never {},
         };
+        for warning in survey.tags.warnings() {
+            progress.borrow().print(&warning);
+        }
         let mut schedules = ImportScheduleCopier::new(client, arguments, survey.schedules);
         for kind in [ImportPassKind::Check, ImportPassKind::Append] {
             pass(kind, &source, &survey.deleted).await?;
             let latest_micros = progress.borrow().latest_micros();
             let counts = Box::pin(schedules.run(kind, latest_micros)).await?;
             progress.borrow_mut().record_schedules(counts);
-            if arguments.dry_run || !progress.borrow().has_work() {
+            let has_work = progress.borrow().has_work();
+            if kind == ImportPassKind::Check && has_work && survey.tags.has_tags {
+                tags::check_support(client).await?;
+            }
+            if arguments.dry_run || !has_work {
                 break;
             }
         }

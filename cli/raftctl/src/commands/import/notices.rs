@@ -52,6 +52,14 @@ impl ImportNotices {
                  times, export their own streams, or use a client",
             ),
             (
+                if arguments.tag_from.is_empty() {
+                    0
+                } else {
+                    summary.already_imported
+                },
+                "operations that are in the log already keep the tags that they have, because the log cannot be changed",
+            ),
+            (
                 summary.in_erased_subjects,
                 "warning: some subjects of the input have erased operations: if the import brings their data back, repeat the erasure",
             ),

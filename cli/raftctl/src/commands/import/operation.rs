@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use raftlog_client::NewOperation;
 use raftlog_model::attributes::{
-    EncodedSubjectAndHeaders, HEADERS_BYTES_MAX, HEADERS_MAX, LEGACY_HEADERS_MAX, check_subject,
+    EncodedSubjectAndHeaders, HEADERS_BYTES_MAX, HEADERS_MAX, LEGACY_HEADERS_MAX, TagSet, check_subject,
 };
 use raftlog_proto::OPERATION_BYTES_MAX;
 use raftlog_replicate_log::timestamp::UserTimestamp;
@@ -58,10 +58,11 @@ pub(super) enum ImportDedupHeaderState {
 pub(super) struct ImportOperation {
     pub(super) line: u64,
     pub(super) is_first: bool,
-    /// The hash of all operations of the input up to and including this one.
+    /// The hash of all operations of the input up to and including this one, without their tags.
     pub(super) id: u128,
     pub(super) subject: String,
     pub(super) mark: ImportDedupHeaderState,
+    tags: TagSet,
     headers: BTreeMap<String, String>,
     data: Bytes,
     /// The time in the line.
@@ -136,10 +137,10 @@ impl ImportSequencer {
             !printed.data.is_empty(),
             "`data` is empty, and an operation needs at least 1 byte"
         );
-        let bytes = printed.data.len() + envelope.text_bytes();
+        let bytes = printed.data.len() + envelope.text_bytes() + printed.tags.as_str().len();
         ensure!(
             bytes <= OPERATION_BYTES_MAX,
-            "`data` has {bytes} bytes with subject and headers, and at most {OPERATION_BYTES_MAX} are allowed"
+            "`data` has {bytes} bytes with subject, tags and headers, and at most {OPERATION_BYTES_MAX} are allowed"
         );
         if let Some(number) = number.filter(|_| !self.has_begun) {
             // An input that begins with the twin of another's first event is another input.
@@ -160,6 +161,7 @@ impl ImportSequencer {
             id,
             subject: printed.subject,
             mark: ImportDedupHeaderState::Kept,
+            tags: printed.tags,
             headers: printed.headers,
             data: printed.data,
             time_micros,
@@ -241,11 +243,13 @@ impl ImportOperation {
 
     /// The bytes that count towards the limit of a submission.
     pub(super) fn bytes(&self) -> usize {
-        self.data.len() + self.subject.len() + self.header_bytes()
+        self.data.len() + self.subject.len() + self.tags.as_str().len() + self.header_bytes()
     }
 
     pub(super) fn to_new(&self) -> NewOperation {
-        let new = NewOperation::new(self.data.clone()).subject(&self.subject);
+        let new = NewOperation::new(self.data.clone())
+            .subject(&self.subject)
+            .tags(self.tags.tags().iter());
         self.headers
             .iter()
             .fold(new, |new, (name, value)| new.header(name, value))

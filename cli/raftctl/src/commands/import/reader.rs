@@ -19,6 +19,7 @@ use super::{
     },
     operation::{ImportOperation, ImportSequencer},
     source::{self, ImportSource},
+    tags,
 };
 
 /// This many parts are read ahead, which fills the next submission.
@@ -140,6 +141,8 @@ impl ImportOperationSelector<'_> {
         } else if printed.is_tombstone() {
             part.tombstones += 1;
         } else {
+            event.printed.tags =
+                tags::with_headers(&printed.tags, &printed.headers, &self.arguments.tag_from)?;
             let operation = self.sequencer.add(line, event)?;
             self.duplicates.check_index(&operation)?;
             if self.duplicates.is_repeat(&operation)? {

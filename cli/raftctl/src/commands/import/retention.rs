@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raftlog_client::{Client, Error};
+use raftlog_proto::v1::NodeStatus;
 use tokio::task::JoinSet;
 
 use crate::cluster::retained::is_expired;
@@ -32,13 +33,18 @@ impl ImportTargetRetention {
     }
 }
 
-/// The retention of the first member that responds; `None` if none does.
-pub(super) async fn of_cluster(client: &Client) -> Option<ImportTargetRetention> {
+pub(super) fn request_statuses(client: &Client) -> JoinSet<Result<NodeStatus, Error>> {
     let mut requests = JoinSet::new();
     for endpoint in client.endpoints() {
         let client = client.clone();
         requests.spawn(async move { client.status_of(&endpoint, STATUS_TIMEOUT).await });
     }
+    requests
+}
+
+/// The retention of the first member that responds; `None` if none does.
+pub(super) async fn of_cluster(client: &Client) -> Option<ImportTargetRetention> {
+    let mut requests = request_statuses(client);
     while let Some(response) = requests.join_next().await {
         if let Ok(Ok(status)) = response {
             let keeps_history = raftlog_health::member::keeps_history(&status);

@@ -13,11 +13,13 @@ use super::{
     operation::now_micros,
     schedules::{ImportScheduleCollector, ImportScheduleList},
     source::{self, ImportSource},
+    tags::ImportTagSurvey,
 };
 
 pub(super) struct ImportSurvey {
     pub(super) deleted: Arc<DeletedEvents>,
     pub(super) schedules: ImportScheduleList,
+    pub(super) tags: ImportTagSurvey,
 }
 
 pub(super) async fn run(file: File, arguments: &ImportArgs) -> Result<(ImportSource, ImportSurvey), Error> {
@@ -34,19 +36,22 @@ pub(super) fn read(input: impl Read, arguments: &ImportArgs) -> Result<ImportSur
     let mut events = ImportEventReader::new(input, arguments);
     let mut deleted = DeletedEventCollector::default();
     let mut schedules = ImportScheduleCollector::new();
+    let mut tags = ImportTagSurvey::new(&arguments.tag_from);
     loop {
         let end = events.read(&mut ImportInputNotes::default(), |line, event| {
             deleted.add(&event)?;
+            tags.add(&event.printed);
             if arguments.skip_schedules {
                 return Ok(());
             }
-            schedules.add(line, &event.printed)
+            schedules.add(line, &event.printed, &arguments.tag_from)
         });
         if let Some(end) = end {
             end?;
             return Ok(ImportSurvey {
                 deleted: Arc::new(deleted.finish(now_micros())),
                 schedules: schedules.finish()?,
+                tags,
             });
         }
     }

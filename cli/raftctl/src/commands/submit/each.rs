@@ -54,6 +54,8 @@ struct SubmittedOperationView<'a> {
 #[derive(Clone, Serialize)]
 struct SubmittedOperationMetadata {
     subject: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<String>,
     headers: BTreeMap<String, String>,
     time: Option<String>,
 }
@@ -185,6 +187,7 @@ async fn append(
     };
     let given = SubmittedOperationMetadata {
         subject: options.subject.clone().unwrap_or_default(),
+        tags: options.tags.sorted().into_iter().map(str::to_owned).collect(),
         headers: options.headers(),
         time: appended.time_micros.and_then(attributes::time),
     };

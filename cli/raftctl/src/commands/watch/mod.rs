@@ -23,6 +23,7 @@ use crate::{
     settings::{
         common::CommandContext,
         flags::{self, duration, subject},
+        tags::TagFilterFlags,
     },
     terminal::{
         failure::CliError,
@@ -40,7 +41,9 @@ pub(crate) struct WatchArgs {
     /// Print only operations whose subject begins with PREFIX; can be repeated
     #[arg(long = "prefix", value_name = "PREFIX", value_parser = subject)]
     prefixes: Vec<String>,
-    /// Index of the first operation to print [default: the first operation that the cluster still holds; with --subject or --prefix 1, so
+    #[command(flatten)]
+    tags: TagFilterFlags,
+    /// Index of the first operation to print [default: the first operation that the cluster still holds; with a filter 1, so
     /// that the command fails instead of printing a part of the history]
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
@@ -62,6 +65,9 @@ pub(crate) struct WatchArgs {
     /// Stop after the operation with this index
     #[arg(long, value_name = "INDEX", conflicts_with = "resume_file", value_parser = clap::value_parser!(u64).range(1..))]
     to: Option<u64>,
+    /// Stop before the first operation at or after a time, given as for --since
+    #[arg(long, value_name = "TIME|DURATION", conflicts_with = "follow", value_parser = flags::past_time)]
+    until: Option<SystemTime>,
     /// Stop after N operations
     #[arg(long, value_name = "N", conflicts_with = "resume_file", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
@@ -85,14 +91,14 @@ pub(crate) struct WatchArgs {
 
 impl WatchArgs {
     fn has_filter(&self) -> bool {
-        !self.subjects.is_empty() || !self.prefixes.is_empty()
+        !self.subjects.is_empty() || !self.prefixes.is_empty() || !self.tags.is_empty()
     }
 
     /// `None` if the output has no end.
     fn export_end(&self) -> Option<ExportEnd> {
         (!self.follow).then_some(ExportEnd {
             to: self.to,
-            is_limited: self.limit.is_some(),
+            is_limited: self.limit.is_some() || self.until.is_some(),
             is_stale: self.stale,
         })
     }
@@ -102,6 +108,9 @@ impl WatchArgs {
             .allow_stale(self.stale)
             .skip_expired(self.skip_expired != Some(false));
         let selection = self.since.into_iter().fold(selection, Selection::since);
+        let selection = self.until.into_iter().fold(selection, Selection::until);
+        let alternatives = self.tags.alternatives().iter().map(|set| set.tags().iter());
+        let selection = alternatives.fold(selection, Selection::tags);
         let selection = self.subjects.iter().fold(selection, Selection::subject);
         self.prefixes.iter().fold(selection, Selection::prefix)
     }
@@ -121,6 +130,13 @@ impl WatchArgs {
                 "--from {from} is after --to {to}, so the range is empty: give the lower index to --from"
             )));
         }
+        if let (Some(since), Some(until)) = (self.since, self.until)
+            && since > until
+        {
+            return Err(CliError::usage(
+                "--since is after --until, so the range is empty: give the earlier time, or the longer duration, to --since",
+            ));
+        }
         if self.subjects.len() + self.prefixes.len() > FILTERS_MAX {
             return Err(CliError::usage(format!(
                 "at most {FILTERS_MAX} of --subject and --prefix are allowed together: give a shorter --prefix that covers several"
@@ -133,6 +149,7 @@ impl WatchArgs {
 /// Prints committed operations, up to the present or continuously.
 pub(crate) async fn run(common: &CommandContext, arguments: &WatchArgs) -> Result<(), CliError> {
     arguments.check()?;
+    let tags = arguments.tags.filter()?;
     let options = Options {
         timeout: arguments.timeout,
         ..Options::default()
@@ -148,7 +165,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &WatchArgs) -> Resul
         .map(WatchResumeFile::origin);
     let start = match (arguments.resume.clone().or(stored), arguments.last) {
         (Some(token), _) => WatchStartPosition::After(token),
-        (None, Some(count)) if arguments.has_filter() => {
+        (None, Some(count)) if arguments.has_filter() || arguments.until.is_some() => {
             let selection = arguments.selection().to_index(arguments.to.unwrap_or(0));
             let mut read = log.read_selected(selection.last(count));
             let (first, searched) = last::first_match(&mut read).await?;
@@ -190,7 +207,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &WatchArgs) -> Resul
             Some(origin) => failure.with_note(origin),
             None => failure,
         })?;
-    let omitted = OmittedSchedules::of_filter(&arguments.subjects, &arguments.prefixes);
+    let omitted = OmittedSchedules::of_tagged_filter(&arguments.subjects, &arguments.prefixes, tags);
     if common.output == OutputFormat::Json
         && let Some(end) = arguments.export_end()
         && Box::pin(omitted.may_be_pending(&log, end)).await
@@ -322,7 +339,9 @@ impl<'a> WatchPrinter<'a> {
     }
 
     fn print_batch(&mut self, batch: &Batch, advance: WatchResumeSavePolicy) -> Result<(), CliError> {
-        let columns = if self.arguments.has_filter() {
+        let columns = if !self.arguments.tags.is_empty() {
+            OperationColumns::WithSubjectsAndTags
+        } else if self.arguments.has_filter() {
             OperationColumns::WithSubjects
         } else {
             OperationColumns::Usual

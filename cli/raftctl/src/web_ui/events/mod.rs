@@ -11,6 +11,7 @@ use raftlog_client::{
     Client, Error, LoggedOperation, OperationLog, Options, ScheduleListQuery, Selection, SubjectQuery,
 };
 use raftlog_health::ObservedConsumer;
+use raftlog_model::attributes::TagSet;
 use raftlog_web_ui::UiRequestError;
 use raftlog_web_ui::events::{
     EventDataFormat, UiConsumerProgress, UiEventSource, UiHistoryPage, UiHistoryQuery, UiLogEvent,
@@ -123,6 +124,8 @@ impl UiEventReader {
             UiSubjectFilter::Prefix(prefix) => Selection::new().prefix(prefix),
             UiSubjectFilter::Subject(subject) => Selection::new().subject(subject),
         };
+        let alternatives = query.tags.iter().map(|tags| tags.split(','));
+        let selection = alternatives.fold(selection, Selection::tags);
         let selection = selection.from_index(from).to_index(query.to.unwrap_or(0));
         // One extra event shows whether there is another page.
         let count = EVENTS_MAX as u64 + 1;
@@ -173,6 +176,9 @@ impl UiEventSource for UiEventReader {
         match &query.filter {
             UiSubjectFilter::All => admit(&[])?,
             UiSubjectFilter::Prefix(text) | UiSubjectFilter::Subject(text) => admit(&[text])?,
+        }
+        if let Some(Err(invalid)) = query.tags.as_deref().map(TagSet::parse) {
+            return Err(UiRequestError::Invalid(invalid.to_string()));
         }
         let read = |freshness| read_retained(query.from, move |from| self.read(query, from, freshness));
         let response = match read(UiReadConsistency::Linearizable).await {
@@ -234,6 +240,7 @@ fn event(operation: LoggedOperation) -> UiLogEvent {
         format: EventDataFormat::of(data),
         start_base64: BASE64_STANDARD.encode(data.get(..START_BYTES_MAX).unwrap_or(data)),
         subject: operation.subject,
+        tags: operation.tags,
         submitter: operation.submitter,
         headers: operation.headers,
         erased: operation.erased,

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use raftlog_client::{Append, Error, NewOperation};
+use raftlog_proto::TAGS_HEADER;
 use raftlog_replicate_log::schedule::{
     CheckedScheduleOperation, SCHEDULE_PREFIX, ScheduleRecord, ScheduleSetting, ScheduleSubject, ScheduleTime,
 };
@@ -20,6 +21,7 @@ use super::super::{
     formats::ImportRefusal,
     operation::now_micros,
     source::{temporary_file, temporary_file_failure},
+    tags,
 };
 use crate::{
     operation::{attributes, json_line::JsonLineOperation},
@@ -56,12 +58,13 @@ pub(super) struct ImportedSchedule {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ImportedScheduleSetting {
     due_micros: u64,
+    tags: Vec<String>,
     headers: BTreeMap<String, String>,
     data_hex: String,
 }
 
 impl ImportedSchedule {
-    fn of(line: u64, printed: &JsonLineOperation) -> anyhow::Result<Self> {
+    fn of(line: u64, printed: &JsonLineOperation, tag_from: &[String]) -> anyhow::Result<Self> {
         let parts =
             ScheduleSubject::parse(&printed.subject).context("`subject` lacks the name of its schedule")?;
         ScheduleSubject::new(parts.subject, parts.name)?;
@@ -83,10 +86,17 @@ impl ImportedSchedule {
                 schedule.time_micros = first_set_micros(&setting).unwrap_or(schedule.time_micros);
                 let mut headers = setting.headers;
                 headers.extend(printed.headers.clone());
+                ensure!(
+                    !headers.contains_key(TAGS_HEADER),
+                    "`headers.{TAGS_HEADER}` is no header: give `tags`"
+                );
                 let set_time = attributes::time(schedule.time_micros).context("`time` is out of range")?;
                 headers.insert(ORIGINAL_SET_TIME.to_owned(), set_time);
                 schedule.setting = Some(ImportedScheduleSetting {
                     due_micros,
+                    tags: tags::with_headers(&printed.tags, &headers, tag_from)?
+                        .tags()
+                        .to_vec(),
                     headers,
                     data_hex: hex::encode(&setting.data),
                 });
@@ -106,9 +116,11 @@ impl ImportedSchedule {
             return Ok(());
         };
         let due = ScheduleTime::AtMicros(setting.due_micros);
-        let operation = self
-            .parts()
-            .setting(due, &setting.data(), setting.headers.clone());
+        let mut headers = setting.headers.clone();
+        if !setting.tags.is_empty() {
+            headers.insert(TAGS_HEADER.to_owned(), setting.tags.join(","));
+        }
+        let operation = self.parts().setting(due, &setting.data(), headers);
         let checked = CheckedScheduleOperation::new(&operation, UnixMicros(now_micros()));
         checked.map(drop).map_err(|why| {
             Error::Invalid(format!(
@@ -125,7 +137,9 @@ impl ImportedSchedule {
         let Some(setting) = &self.setting else {
             return append.cancel_schedule(subject, name);
         };
-        let event = NewOperation::new(setting.data()).subject(subject);
+        let event = NewOperation::new(setting.data())
+            .subject(subject)
+            .tags(&setting.tags);
         let headers = setting.headers.iter();
         let event = headers.fold(event, |event, (name, value)| event.header(name, value));
         append.set_schedule(
@@ -187,11 +201,16 @@ impl ImportScheduleCollector {
     }
 
     /// Takes the next operation, which may have any subject.
-    pub(in super::super) fn add(&mut self, line: u64, printed: &JsonLineOperation) -> anyhow::Result<()> {
+    pub(in super::super) fn add(
+        &mut self,
+        line: u64,
+        printed: &JsonLineOperation,
+        tag_from: &[String],
+    ) -> anyhow::Result<()> {
         if !printed.subject.starts_with(SCHEDULE_PREFIX) {
             return Ok(());
         }
-        let schedule = ImportedSchedule::of(line, printed)?;
+        let schedule = ImportedSchedule::of(line, printed, tag_from)?;
         if schedule.setting.is_some() || printed.is_tombstone() {
             self.settings.add(&schedule.subject, schedule.time_micros);
         }
