@@ -3,6 +3,7 @@
 
 # shellcheck disable=SC2034
 declare -A tool_files=(
+  [benchmark_peers]=.python-version
   [http_libraries]=.python-version
   [python_linters]='.python-version sdk/python/requirements-dev.txt'
   [python_packaging]=.python-version
@@ -253,7 +254,8 @@ install_benchmark_peers() {
   go -C "$prefix" mod init peers
   go -C "$prefix" get $server@v3.7.5
   CGO_ENABLED=0 go -C "$prefix" build -buildvcs=false -o etcd $server
-  link_binaries etcd
+  from_pip umadb==0.7.8
+  link_binaries etcd python/bin/umadb
 }
 
 # Debian's Docker engine, and plugins that work with its version.

@@ -8,6 +8,7 @@ require (
 	go.etcd.io/etcd/client/v3 v3.7.5
 	golang.org/x/sync v0.25.0
 	google.golang.org/grpc v1.86.0
+	google.golang.org/protobuf v1.36.12
 	raftlog.io/sdk/go v0.0.0
 )
 
@@ -32,7 +33,6 @@ require (
 	golang.org/x/text v0.45.0 // indirect
 	google.golang.org/genproto/googleapis/api v0.0.0-20261221170044-6871568f69e5 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20261221170044-6871568f69e5 // indirect
-	google.golang.org/protobuf v1.36.12 // indirect
 )
 
 replace raftlog.io/sdk/go => ../../../sdk/go

@@ -21,10 +21,15 @@ const (
 	longLoads = 5
 )
 
+// runTagWorkload is nil with the build tag any_sdk.
+var runTagWorkload func(members []string) (result, error)
+
 // runWorkload does one step of `benchmark commands`. The generators for other languages follow loads and commands.
 func runWorkload(members []string) (result, error) {
 	connect, isKnown := eventStores[*client]
-	if !isKnown {
+	if !isKnown && runTagWorkload != nil {
+		return runTagWorkload(members)
+	} else if !isKnown {
 		return result{}, fmt.Errorf("there is no client %s for a workload: see --help", *client)
 	}
 	if *subjects < *callers {

@@ -1,7 +1,8 @@
 // Load writes to a running cluster from many goroutines, each of which waits for its own answer, and prints the result as JSON.
 // It also times workers of consumers, a pull consumer of JetStream, and commands. The benchmark starts the clusters and this.
 //
-// It is also built with the SDK of the last release, so it can use only the functions of that version.
+// It is also built with the SDK of the last release, so it can use only the functions of that version. The build tag any_sdk leaves out
+// the files that need more.
 package main
 
 import (
@@ -34,10 +35,12 @@ type result struct {
 	DelayMilliseconds *float64 `json:"delay_milliseconds,omitempty"`
 	// Of a worker with slow handlers: the bytes that it has received for each byte of data that it has handled.
 	DownloadedPerHandled float64 `json:"downloaded_per_handled,omitempty"`
+	// Of commands that are repeated after a conflict.
+	AttemptsPerCommand float64 `json:"attempts_per_command,omitempty"`
 }
 
 var (
-	client          = flag.String("client", "raftlog", "raftlog-consumer, raftlog-delay, raftlog-downloads, nats-consumer, nats-store, a writer of clients.go, or a store of store.go")
+	client          = flag.String("client", "raftlog", "raftlog-consumer, raftlog-delay, raftlog-downloads, nats-consumer, nats-store, a writer of clients.go, or a store of store.go or tags.go")
 	addresses       = flag.String("addresses", "", "HOST:PORT of each member, separated by commas; for raftlog, of the leader")
 	callers         = flag.Int("callers", 256, "number of goroutines")
 	payload         = flag.Int("payload", 256, "bytes of an operation")
@@ -48,7 +51,7 @@ var (
 	concurrency     = flag.Int("concurrency", 16, "number of queues that raftlog-consumer handles at a time")
 	leaseOperations = flag.Int("lease-operations", 64, "maximum number of operations in a lease of raftlog-consumer")
 	prefix          = flag.String("prefix", "", "the filter of raftlog-consumer")
-	workload        = flag.String("workload", "", "for a store: fill, warm-caches, loads, commands, new-subjects, fill-long or long-load")
+	workload        = flag.String("workload", "", "for a store: fill, warm-caches, loads, commands, new-subjects, fill-long, long-load, or one of tags.go")
 	eventBytes      = flag.Int("event-bytes", eventBytesMin, "for a store: bytes of an event")
 	connections     = flag.Int("connections", 32, "size of the pool of postgres")
 	file            = flag.String("file", "", "the messages of nats-store: in each line a subject, a space and the data")

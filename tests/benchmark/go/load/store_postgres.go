@@ -19,21 +19,25 @@ type postgresStore struct {
 	members []string
 }
 
-// connectPostgres opens all connections to the primary, which is the first member.
 func connectPostgres(members []string) (eventStore, error) {
-	size := min(*callers, *connections)
-	pool, err := pgxpool.New(context.Background(), fmt.Sprintf("postgres://benchmark@%s/postgres?sslmode=disable&pool_max_conns=%d", members[0], size))
-	if err != nil {
-		return nil, err
-	}
+	return openPostgres(members, min(*callers, *connections), "")
+}
+
+// openPostgres opens all connections to the primary, which is the first member. The settings continue the query of its URL.
+func openPostgres(members []string, size int, settings string) (postgresStore, error) {
+	url := fmt.Sprintf("postgres://benchmark@%s/postgres?sslmode=disable&pool_max_conns=%d%s", members[0], size, settings)
+	pool, err := pgxpool.New(context.Background(), url)
 	store := postgresStore{pool: pool, members: members}
+	if err != nil {
+		return store, err
+	}
 	if err := store.awaitStandbys(); err != nil {
-		return nil, err
+		return store, err
 	}
 	for range size {
 		connection, err := pool.Acquire(context.Background())
 		if err != nil {
-			return nil, err
+			return store, err
 		}
 		defer connection.Release()
 	}
@@ -64,11 +68,12 @@ func (s postgresStore) fill(ctx context.Context, batches iter.Seq[[]subjectEvent
 			return err
 		}
 	}
-	for _, statement := range []string{
-		// The pages are as full as random inserts leave them. Fuller pages would all split during the measurement.
-		"CREATE UNIQUE INDEX IF NOT EXISTS versions ON events (subject, version) WITH (fillfactor = 70)",
-		"VACUUM ANALYZE events",
-	} {
+	// The pages are as full as random inserts leave them. Fuller pages would all split during the measurement.
+	return s.finishFill(ctx, "CREATE UNIQUE INDEX IF NOT EXISTS versions ON events (subject, version) WITH (fillfactor = 70)")
+}
+
+func (s postgresStore) finishFill(ctx context.Context, createIndex string) error {
+	for _, statement := range []string{createIndex, "VACUUM ANALYZE events"} {
 		if _, err := s.pool.Exec(ctx, statement); err != nil {
 			return err
 		}
