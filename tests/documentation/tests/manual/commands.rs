@@ -133,7 +133,7 @@ fn programs_of_the_modelling_guides_print_what_they_say() {
     let python = PythonInterpreter::find().launcher().join("' '");
     let _network = network();
     let demo = QuickstartDemoProcess::start("cargo run -- dev");
-    for guide in ["uniqueness", "snapshots", "schemas"] {
+    for guide in ["uniqueness", "snapshots", "schemas", "tags"] {
         let page = format!("docs/guides/{guide}.md");
         let program = manual::blocks(&page, "python").concat();
         let output = run(&page, &format!("'{python}' - <<'END'\n{program}END\n"));

@@ -8,8 +8,9 @@ mod lifetimes;
 mod list;
 mod loads;
 mod reader;
+mod tags;
 
-use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, TagSet};
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
@@ -19,15 +20,19 @@ use rand_chacha::ChaCha8Rng;
 use super::{IndexSearchResult, LogSearchDirection, LogSearchRange, OperationFilter};
 use raftlog_model::attributes::InvalidOperationFilter;
 
-/// Appends an operation of level 3. Its hashes are random, so no two logs have the same.
-fn append(log: &mut Vec<LogOperation>, subject: &str, random: &mut ChaCha8Rng) {
+/// Appends an operation with a subject, or with `SUBJECT|TAGS`. Its hashes are random, so no two logs have the same.
+fn append(log: &mut Vec<LogOperation>, text: &str, random: &mut ChaCha8Rng) {
+    let (subject, tags) = match text.split_once('|') {
+        Some((subject, tags)) => (subject, TagSet::parse(tags).unwrap()),
+        None => (text, TagSet::default()),
+    };
     log.push(LogOperation {
         index: OperationIndex(log.len() as u64 + 1),
         term: Term(1),
         running_hash: random.random(),
         data: "x".into(),
         attributes: Some(OperationAttributes {
-            envelope: EncodedSubjectAndHeaders::new(subject, []).unwrap(),
+            envelope: EncodedSubjectAndHeaders::tagged(subject, tags.tags(), []).unwrap(),
             hash: random.random_range(1..u64::MAX),
             time: UnixMicros(1_800_000_000_000_000 + 1_000 * log.len() as u64),
             ..OperationAttributes::default()
