@@ -5,23 +5,27 @@
 //!
 //! | `call` | fields besides `timeout_ms` | response |
 //! | --- | --- | --- |
-//! | `append` | `operations` (`data`, `subject`, `headers`), `conditions` (`subject`, `unchanged_since`), `wait` | `first_index`, `results` |
+//! | `append` | `operations` (`data`, `subject`, `tags`, `headers`), `conditions` (`unchanged_since`, and `subject`, a filter or `all`), `wait` | `first_index`, `results` |
+//! | `command` | `subject` or a filter, `operations`, `limit`, `attempts`, `refuse` | `seen`, and `first_index` if it has appended |
 //! | `set_schedule` | `operations`: one, with a `schedule` (`name`, `after_ms` or `at_ms`). In an `append`, that may also have `cancel` | `index`, `due_time_ms` |
 //! | `schedule_next` | the same, and `from`: the index of the fired operation | `set` |
 //! | `cancel_schedule` | `subject`, `name` | `cancelled` |
 //! | `schedules` | `subject` or one of `prefixes`, and the `count` for a page | `schedules` (`subject`, `name`, `due_time_ms`, `index`) of all pages |
-//! | `read` | `subjects`, `prefixes`, `from`, `skip_expired`, `expired_through` | `operations` (`index`, `subject`, `data`), `searched_through`, `expired_through` |
+//! | `read` | a filter, `from`, `until_ms`, `skip_expired`, `expired_through` | `operations` (`index`, `subject`, `tags`, `headers`, `data`), `searched_through`, `expired_through` |
 //! | `watch` | the same, and `count` | `operations` |
 //! | `batches` | `subjects`, `resume_token`, `count` | the first `batches` of a watch with that many operations, the last `resume_token`, and the index `through` which it has searched |
 //! | `pause`, `resume` | `name` | `paused` |
 //! | `redeliver` | `name`, `subject`, `from` | `queues` |
 //! | `explain` | `subject` | `consumers` (`name`, `state`, `index`, `scheduled`) |
 //! | `query` | `query` | `result`, `index` |
-//! | `consume` | `name`, `prefixes`, `concurrency`, `lease_timeout_ms`, and a name for this `worker`, which has a client of its own | at its end: `warnings`, except in Rust |
+//! | `consume` | `name`, `prefixes`, `tags`, `concurrency`, `lease_timeout_ms`, and a name for this `worker`, which has a client of its own | at its end: `warnings`, except in Rust |
 //! | `stop` | `worker` | |
-//! | `delivery` | | when the next handler begins: its number `handler`, `worker`, `key` (the ID), `attempt`, `postponements`, `index`, `subject`, `data` |
+//! | `delivery` | | when the next handler begins: its number `handler`, `worker`, `key` (the ID), `attempt`, `postponements`, `index`, `subject`, `tags`, `data` |
 //! | `finish` | `handler`, `outcome`: a text that begins with `ack`, `done` (marks it as done, and returns), `fail`, `panic`, `park`, `delay` (for a day), `postpone` (for two days) or `yield` (postpones for 1 ms) | |
 //! | `cancelled` | `handler` | when it is cancelled |
+//!
+//! A filter has any of `subjects`, `prefixes`, and `tags`, which is a list of lists. The function of a `command` adds the indexes that it gets
+//! to `seen`, and returns the `operations` if it has got fewer than `limit`. Otherwise it returns none, or with `refuse` the error `REFUSED`.
 //!
 //! `consume` may also have `update`, `attempt_timeout_ms`, `delay_ms`, `drain_ms`, `max_leases`, `max_rate`, another `address`, and
 //! `stubborn`, with which handlers ignore their cancellation. The drain is 0, or with `default_drain` that of the SDK.

@@ -6,8 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use raftlog_client::consumer::Consumer;
 use raftlog_client::{
-    Append, AppendError, Client, Credentials, Endpoint, Error, LoggedOperation, NewOperation, Options,
-    ScheduleDueTime, ScheduleListQuery, Selection, WaitFor,
+    Append, AppendError, Client, Command, CommandError, Credentials, Endpoint, Error, Filter,
+    LoggedOperation, NewOperation, Options, ScheduleDueTime, ScheduleListQuery, Selection, WaitFor,
 };
 use raftlog_proto::reason;
 use serde_json::{Value, json};
@@ -42,6 +42,7 @@ impl RustSdkTestDriver {
         let client = self.client(timeout);
         let response = match text(&call["call"]).as_str() {
             "append" => return append(&client, call).await,
+            "command" => return Box::pin(command(&client, call)).await,
             "set_schedule" | "schedule_next" | "cancel_schedule" => {
                 return Box::pin(change_schedule(&client, call))
                     .await
@@ -66,8 +67,12 @@ impl RustSdkTestDriver {
             }
             _ => return self.workers.control(call).await,
         };
-        response.unwrap_or_else(|error| json!({"error": reason_of(&error), "message": error.to_string()}))
+        response.unwrap_or_else(|error| failed(&error))
     }
+}
+
+fn failed(error: &Error) -> Value {
+    json!({"error": reason_of(error), "message": error.to_string()})
 }
 
 fn new_client(endpoints: Vec<Endpoint>, timeout: Duration) -> Client {
@@ -116,7 +121,9 @@ pub async fn serve_rust_driver(addresses: &str) -> Result<(), Box<dyn std::error
 }
 
 fn new_operation(given: &Value) -> NewOperation {
-    let operation = NewOperation::new(text(&given["data"])).subject(text(&given["subject"]));
+    let operation = NewOperation::new(text(&given["data"]))
+        .subject(text(&given["subject"]))
+        .tags(texts(&given["tags"]));
     let headers = given["headers"].as_object().into_iter().flatten();
     headers.fold(operation, |operation, (name, value)| {
         operation.header(name, text(value))
@@ -189,7 +196,7 @@ async fn schedules(client: &Client, call: &Value) -> Result<Value, Error> {
 
 async fn append(client: &Client, call: &Value) -> Value {
     let mut append = items(&call["conditions"]).fold(submission(&call["operations"]), |append, condition| {
-        append.unchanged_since(text(&condition["subject"]), number(&condition["unchanged_since"]))
+        append.filter_unchanged_since(filter(condition), number(&condition["unchanged_since"]))
     });
     if call["wait"] == true {
         append = append.wait_for(WaitFor::Executed);
@@ -204,6 +211,34 @@ async fn append(client: &Client, call: &Value) -> Value {
         }
         Err(error) => failed_append(error),
     }
+}
+
+async fn command(client: &Client, call: &Value) -> Value {
+    let attempts = call["attempts"]
+        .as_u64()
+        .map(|it| u32::try_from(it).expect("a small number"));
+    let command = attempts
+        .into_iter()
+        .fold(Command::new(filter(call)), Command::attempts);
+    let mut seen = Vec::new();
+    let decide = |events: &[LoggedOperation]| {
+        seen.push(events.iter().map(|it| it.index).collect::<Vec<_>>());
+        if (events.len() as u64) < number(&call["limit"]) {
+            Ok(submission(&call["operations"]))
+        } else if call["refuse"] == true {
+            Err("REFUSED")
+        } else {
+            Ok(Append::new([]))
+        }
+    };
+    let mut response = match client.command(command, decide).await {
+        Ok(appended) => json!({"first_index": appended.map(|it| it.first_index)}),
+        Err(CommandError::Append(error)) => failed_append(error),
+        Err(CommandError::Read(error)) => failed(&error),
+        Err(own) => json!({"error": own.to_string()}),
+    };
+    response["seen"] = json!(seen);
+    response
 }
 
 fn failed_append(error: AppendError) -> Value {
@@ -294,24 +329,32 @@ fn progress(consumer: Consumer) -> Value {
     json!({"name": consumer.name, "state": state.to_lowercase(), "index": queue.index, "scheduled": scheduled})
 }
 
+fn filter(given: &Value) -> Filter {
+    let filter = given["subject"].as_str().map_or_default(Filter::from);
+    let filter = texts(&given["subjects"]).fold(filter, Filter::subject);
+    let filter = texts(&given["prefixes"]).fold(filter, Filter::prefix);
+    items(&given["tags"]).map(texts).fold(filter, Filter::tags)
+}
+
 fn selection(call: &Value) -> Selection {
-    let selection = Selection::new()
+    let selection = Selection::from(filter(call))
         .from_index(number(&call["from"]))
         .skip_expired(call["skip_expired"] == true);
     let selection = call["expired_through"]
         .as_u64()
         .into_iter()
         .fold(selection, Selection::expired_through);
-    let selection = items(&call["subjects"])
-        .map(text)
-        .fold(selection, Selection::subject);
-    items(&call["prefixes"])
-        .map(text)
-        .fold(selection, Selection::prefix)
+    let until = call["until_ms"]
+        .as_u64()
+        .map(|millis| UNIX_EPOCH + Duration::from_millis(millis));
+    until.into_iter().fold(selection, Selection::until)
 }
 
 fn listed(operations: &[LoggedOperation]) -> Vec<Value> {
-    let one = |it: &LoggedOperation| json!({"index": it.index, "subject": it.subject, "data": String::from_utf8_lossy(&it.data)});
+    let one = |it: &LoggedOperation| {
+        let data = String::from_utf8_lossy(&it.data);
+        json!({"index": it.index, "subject": it.subject, "tags": it.tags, "headers": it.headers, "data": data})
+    };
     operations.iter().map(one).collect()
 }
 
@@ -329,6 +372,10 @@ fn reason_of(error: &Error) -> String {
 
 pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
+}
+
+pub(super) fn texts(list: &Value) -> impl Iterator<Item = String> {
+    items(list).map(text)
 }
 
 pub(super) fn text(value: &Value) -> String {

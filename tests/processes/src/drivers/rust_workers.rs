@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
-use super::rust::{items, number, text};
+use super::rust::{items, number, text, texts};
 use crate::wait::WAIT_TIMEOUT;
 
 /// How long the handler of an operation with the data `block` takes.
@@ -51,7 +51,8 @@ impl ScriptedConsumerWorkers {
         } else {
             worker.stop_timeout(Duration::from_millis(number(&call["drain_ms"])))
         };
-        let worker = items(&call["prefixes"]).map(text).fold(worker, Worker::prefix);
+        let worker = texts(&call["prefixes"]).fold(worker, Worker::prefix);
+        let worker = items(&call["tags"]).map(texts).fold(worker, Worker::tags);
         let worker = match call["delay_ms"].as_u64() {
             Some(delay) => worker.delay(Duration::from_millis(delay)),
             None => worker,
@@ -98,7 +99,7 @@ impl ScriptedConsumerWorkers {
         }
         let mut outcome = self.begin(json!({
             "worker": call["worker"], "key": delivery.id(), "attempt": delivery.attempt, "postponements": delivery.postponements,
-            "index": operation.index, "subject": operation.subject, "data": String::from_utf8_lossy(&operation.data),
+            "index": operation.index, "subject": operation.subject, "tags": operation.tags, "data": String::from_utf8_lossy(&operation.data),
         }));
         if operation.data == "block" {
             block_in_place(|| std::thread::sleep(BLOCK_TIME));

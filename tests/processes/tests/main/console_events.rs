@@ -228,6 +228,46 @@ async fn expect_any_data(browser: &mut HeadlessBrowser, client: &Client) {
     wait_until(browser, "no more than a page", "has(188, 164)").await;
 }
 
+/// Appends the events 189 to 191.
+async fn expect_tags(browser: &mut HeadlessBrowser, client: &Client) {
+    let odd = "<b> +&?#%\u{202e}";
+    let event = |subject: &str, tags: &[&str]| NewOperation::new("x").subject(subject).tags(tags);
+    append(
+        client,
+        [
+            event("t/1", &["a", odd]),
+            event("u/1", &[odd]),
+            event("t/1", &["a"]),
+        ],
+    )
+    .await;
+    type_prefix(browser, "t/").await;
+    expect_texts(browser, ".tags a", "a|<b> +&?#%U+202E|a").await;
+    enter(browser, ".event:last-child .tags a").await;
+    expect_texts(browser, "#history-title", "Events tagged <b> +&?#%U+202E").await;
+    wait_until(
+        browser,
+        "the events of a tag",
+        "has(190, 189) && !document.querySelector('main b')",
+    )
+    .await;
+    run(
+        browser,
+        "tags.value += ',a,'; tags.dispatchEvent(new Event('input'))",
+    )
+    .await;
+    wait_until(
+        browser,
+        "the events of two tags",
+        "has(189, 189) && tags.value.endsWith(',')",
+    )
+    .await;
+    run(browser, "tags.value = 'x'.repeat(129); tags.form.requestSubmit()").await;
+    wait_until(browser, "an invalid tag", "shows('a tag has 1 to 128 bytes')").await;
+    enter(browser, "#path a").await;
+    wait_until(browser, "all events", "has(191, 167) && tags.value === ''").await;
+}
+
 /// The replicator starts again from a snapshot, without its history.
 async fn drop_history(cluster: &mut TestCluster, client: &Client) {
     eventually("the node to compact its log", async || {
@@ -299,6 +339,8 @@ async fn browser_shows_subjects_and_follows_their_events() {
         "has(188, 164) && problem.hidden",
     )
     .await;
+
+    expect_tags(&mut browser, &client).await;
 
     drop_history(&mut cluster, &client).await;
     cluster.start_all();

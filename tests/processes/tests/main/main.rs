@@ -73,6 +73,7 @@ mod raftctl_consumers;
 mod raftctl_deliver;
 mod raftctl_import;
 mod raftctl_subjects;
+mod raftctl_tags;
 mod real_input;
 mod recover;
 mod recover_history;

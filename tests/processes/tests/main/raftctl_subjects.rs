@@ -6,18 +6,18 @@ use processes::process::{self, FinishedProcess};
 use processes::wait::eventually;
 use serde_json::{Value, json};
 
-async fn run(cluster: &TestCluster, line: &str, stdin: &str) -> FinishedProcess {
+pub(crate) async fn run(cluster: &TestCluster, line: &str, stdin: &str) -> FinishedProcess {
     let arguments: Vec<&str> = line.split(' ').collect();
     cluster.raftctl_with(&arguments, stdin.as_bytes()).await
 }
 
 /// The output of a command that succeeds, with spaces for line ends.
-async fn words(cluster: &TestCluster, line: &str) -> String {
+pub(crate) async fn words(cluster: &TestCluster, line: &str) -> String {
     let text = run(cluster, line, "").await.expect(0, &[]).text();
     text.trim_end().replace('\n', " ")
 }
 
-async fn object(cluster: &TestCluster, line: &str) -> Value {
+pub(crate) async fn object(cluster: &TestCluster, line: &str) -> Value {
     serde_json::from_str(&words(cluster, &format!("{line} -o json")).await).expect("-o json is JSON")
 }
 

@@ -3,7 +3,7 @@
 use processes::drivers::BuiltSdkTestDriver;
 use processes::{binaries, java, typescript};
 
-use super::{consumers, expiry, handlers, releases, traces};
+use super::{consumers, expiry, handlers, releases, tags, traces};
 
 #[test_support::test(Java)]
 #[ignore = "needs Maven"]
@@ -65,6 +65,12 @@ async fn the_sdk_of_the_last_release_works_with_these_servers() {
     let sources = tempfile::tempdir().unwrap();
     let driver = BuiltSdkTestDriver::java_of_last_release(sources.path());
     Box::pin(releases::run_with_current_servers(vec![driver])).await;
+}
+
+#[test_support::test(Java)]
+#[ignore = "needs Maven"]
+async fn the_sdk_handles_tags() {
+    Box::pin(tags::run_scenarios(vec![BuiltSdkTestDriver::java()])).await;
 }
 
 #[test_support::test(Java)]

@@ -4,6 +4,7 @@
 
 mod appends;
 mod batches;
+mod commands;
 mod consumers;
 mod expiry;
 mod gateway;
@@ -18,6 +19,7 @@ mod releases;
 mod schedules;
 mod server;
 mod steering;
+mod tags;
 mod traces;
 mod workers;
 
@@ -163,6 +165,11 @@ async fn all_sdks_handle_expiry_and_schedules() {
     Box::pin(expiry::run_scenarios(BuiltSdkTestDriver::of_all_sdks())).await;
 }
 
+#[test_support::test]
+async fn all_sdks_handle_tags() {
+    Box::pin(tags::run_scenarios(BuiltSdkTestDriver::of_all_sdks())).await;
+}
+
 /// One client lives through all scenarios but those of loads, so none may leave it unusable. Its first address is dead.
 async fn run_scenarios(build: fn() -> BuiltSdkTestDriver) {
     let (cluster, mut addresses) = MockSdkCluster::start().await;
@@ -173,6 +180,7 @@ async fn run_scenarios(build: fn() -> BuiltSdkTestDriver) {
     };
     appends::run_scenarios(&stage).await;
     reads::run_scenarios(&stage).await;
+    commands::run_scenarios(&stage).await;
     refused_workers::run_scenarios(&stage).await;
     Box::pin(loads::run_scenarios(build)).await;
 }

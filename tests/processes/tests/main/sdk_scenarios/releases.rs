@@ -6,7 +6,7 @@ use processes::released::ReleasedBinaries;
 
 use super::expiry::{self, ExpiredOperationFixture};
 use super::workers::SdkConsumerWorkerFixture;
-use super::{batches, consumers, jobs, steering};
+use super::{batches, consumers, jobs, steering, tags};
 
 pub(super) async fn run_with_released_servers(drivers: Vec<BuiltSdkTestDriver>) {
     let released = ReleasedBinaries::unpack();
@@ -15,7 +15,8 @@ pub(super) async fn run_with_released_servers(drivers: Vec<BuiltSdkTestDriver>) 
             .with_retain_all()
             .with_replicator_flags(&["--executor=none"]);
         let cluster = released.start(options).await;
-        Box::pin(run_scenarios(built, &cluster)).await;
+        let stage = Box::pin(run_scenarios(built, &cluster)).await;
+        Box::pin(tags::expect_refusals(&stage.driver)).await;
     }
 }
 
@@ -27,7 +28,7 @@ pub(super) async fn run_with_current_servers(drivers: Vec<BuiltSdkTestDriver>) {
 }
 
 /// The scenarios have fixed names for their consumers, so each driver needs a new cluster.
-async fn run_scenarios(built: BuiltSdkTestDriver, cluster: &TestCluster) {
+async fn run_scenarios(built: BuiltSdkTestDriver, cluster: &TestCluster) -> SdkConsumerWorkerFixture {
     println!("{built:?}");
     let stage = SdkConsumerWorkerFixture::new(built, cluster);
     let log = ExpiredOperationFixture::fill(cluster).await;
@@ -38,4 +39,5 @@ async fn run_scenarios(built: BuiltSdkTestDriver, cluster: &TestCluster) {
         Box::pin(jobs::run_scenarios(&stage)),
         Box::pin(batches::run_scenarios(&stage)),
     );
+    stage
 }

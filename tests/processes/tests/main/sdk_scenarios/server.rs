@@ -81,6 +81,10 @@ pub(super) struct MockSdkClusterState {
     pub(super) appends: FaultScript<MockAppendFault>,
     /// The faults of `appends` begin at the first request with more submissions than this.
     pub(super) faults_begin_above: Option<usize>,
+    /// One of these is appended just before each submission.
+    pub(super) rivals: Vec<v1::NewOperation>,
+    /// The first index of each read, load and watch.
+    pub(super) read_from: Vec<u64>,
     pub(super) streams: FaultScript<MockStreamFault>,
     /// The `expired_through` and `expiry_checksum` of all messages of streams, and those of each request for a stream.
     pub(super) expiry: (u64, u64),
@@ -184,6 +188,9 @@ impl MockSdkClusterState {
             time_micros: 1,
             ..Default::default()
         };
+        if let Some(rival) = self.rivals.pop() {
+            self.push(rival);
+        }
         let Some(session) = self.sessions.get_mut(&request.client_id) else {
             return rejected(reason::SESSION_EXPIRED, &[]);
         };
@@ -331,6 +338,7 @@ impl MockSdkNode {
         follows: bool,
     ) -> Result<BoxStream<MockReadMessage>, Status> {
         let mut state = self.state()?;
+        state.read_from.push(from.max(1));
         let broken = state.streams.take();
         let (subjects, prefixes) = filter;
         let matches = |subject: &String| {
