@@ -1,9 +1,10 @@
 //! Checks the responses of the clients against the final log.
 
-use super::{ACCOUNT, COUNTER, RecordedAppend, RecordedAppendOutcome, value};
+use super::{ACCOUNT, COUNTER, RecordedAppend, RecordedAppendOutcome, RecordedFilterRead, value};
 use bytes::Bytes;
-use raftlog_proto::v1::LoggedOperation;
-use std::collections::BTreeMap;
+use raftlog_proto::TAGS_HEADER;
+use raftlog_proto::v1::{Condition, LoggedOperation};
+use std::collections::{BTreeMap, HashMap};
 
 /// A violation of the guarantees of `Append`. Numbers are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,11 +21,15 @@ pub enum AppendViolation {
     FalseConflict(u64),
     /// A submission was appended although another had changed the state on which it rests.
     TwoWinners {
-        /// The operation that has changed the subject.
+        /// The operation that one of its conditions selects.
         earlier: u64,
         /// The beginning of the submission.
         later: u64,
     },
+    /// The operation has other tags than its client has given it.
+    WrongTags(u64),
+    /// A read that has searched through this index has other operations than its filter selects in the log up to there.
+    WrongRead(u64),
     /// The value of a counter is not the number of its increments.
     WrongCount(u64),
     /// The accounts do not add up to 0 after the submission that ends here.
@@ -38,42 +43,80 @@ pub enum AppendViolation {
 /// # Errors
 /// The first violation.
 pub fn check(attempts: &[RecordedAppend], log: &[LoggedOperation]) -> Result<(), AppendViolation> {
-    let mut positions = AppendCheckLookupTables::default();
-    for operation in log.iter().filter(|operation| !operation.subject.is_empty()) {
+    let mut positions = AppendCheckLookupTables {
+        log,
+        ..AppendCheckLookupTables::default()
+    };
+    for operation in log
+        .iter()
+        .filter(|it| !it.subject.is_empty() || !it.tags.is_empty())
+    {
         if positions.by_data.insert(&operation.data, operation).is_some() {
             return Err(AppendViolation::Duplicated(operation.index));
         }
-        positions
-            .by_subject
-            .entry(&operation.subject)
-            .or_default()
-            .push(operation.index);
     }
     attempts.iter().try_for_each(|attempt| positions.check(attempt))?;
     check_values(log)
 }
 
-#[derive(Default)]
-struct AppendCheckLookupTables<'a> {
-    by_data: BTreeMap<&'a Bytes, &'a LoggedOperation>,
-    /// Ascending indexes.
-    by_subject: BTreeMap<&'a str, Vec<u64>>,
+/// Whether a condition or a filter selects an operation, whatever its index.
+fn selects(condition: &Condition, operation: &LoggedOperation) -> bool {
+    let LoggedOperation { subject, tags, .. } = operation;
+    if !condition.subject.is_empty() {
+        return condition.subject == *subject;
+    }
+    let has_prefix = |prefix: &String| subject.starts_with(prefix);
+    let has_all = |wanted: &String| wanted.split(',').all(|tag| tags.iter().any(|own| own == tag));
+    (condition.prefixes.is_empty() || condition.prefixes.iter().any(has_prefix))
+        && (condition.tags.is_empty() || !tags.is_empty() && condition.tags.iter().any(has_all))
 }
 
-impl AppendCheckLookupTables<'_> {
-    fn of(&self, subject: &str) -> &[u64] {
-        self.by_subject.get(subject).map_or(&[], Vec::as_slice)
+#[derive(Default)]
+struct AppendCheckLookupTables<'a> {
+    log: &'a [LoggedOperation],
+    by_data: BTreeMap<&'a Bytes, &'a LoggedOperation>,
+    /// The operations that each condition selects if its `unchanged_since` is 0.
+    by_condition: HashMap<Condition, Vec<&'a LoggedOperation>>,
+}
+
+impl<'a> AppendCheckLookupTables<'a> {
+    /// The operations that contradict a condition, in order.
+    fn changes(&mut self, condition: &Condition) -> &[&'a LoggedOperation] {
+        let key = Condition {
+            unchanged_since: 0,
+            ..condition.clone()
+        };
+        let selected = self
+            .by_condition
+            .entry(key)
+            .or_insert_with(|| self.log.iter().filter(|it| selects(condition, it)).collect());
+        &selected[selected.partition_point(|it| it.index <= condition.unchanged_since)..]
+    }
+
+    /// The operations and `searched_through` are from one moment of the log.
+    fn check_read(&mut self, read: &RecordedFilterRead) -> Result<(), AppendViolation> {
+        let selected = self.changes(&read.filter).iter().copied();
+        let searched = selected.take_while(|it| it.index <= read.searched_through);
+        if searched.eq(&read.operations) {
+            Ok(())
+        } else {
+            Err(AppendViolation::WrongRead(read.searched_through))
+        }
     }
 
     fn check(
-        &self,
+        &mut self,
         RecordedAppend {
-            submission, outcome, ..
+            submission,
+            read,
+            outcome,
+            ..
         }: &RecordedAppend,
     ) -> Result<(), AppendViolation> {
+        read.iter().try_for_each(|read| self.check_read(read))?;
         let operations = submission.operations.iter();
         let logged: Vec<_> = operations
-            .filter_map(|operation| self.by_data.get(&operation.data))
+            .filter_map(|operation| self.by_data.get(&operation.data).copied())
             .collect();
         let first = logged.first().map(|first| first.index);
         match (outcome, first) {
@@ -85,9 +128,13 @@ impl AppendCheckLookupTables<'_> {
             }
             (RecordedAppendOutcome::Conflict(index, subject), None) => {
                 let mut conditions = submission.conditions.iter();
-                let is_later = conditions
-                    .any(|condition| condition.subject == *subject && condition.unchanged_since < *index);
-                if !is_later || self.of(subject).binary_search(index).is_err() {
+                let is_true = conditions.any(|condition| {
+                    let changes = self.changes(condition);
+                    let at = changes.binary_search_by_key(index, |it| it.index);
+                    // A new leader may know nothing of its last operation but the index.
+                    at.is_ok_and(|at| changes[at].subject == *subject || condition.all && subject.is_empty())
+                });
+                if !is_true {
                     return Err(AppendViolation::FalseConflict(*index));
                 }
             }
@@ -101,10 +148,14 @@ impl AppendCheckLookupTables<'_> {
         if !positions.eq((first..end).map(|index| (index, index + 1 < end))) {
             return Err(AppendViolation::Torn(first));
         }
+        for (sent, found) in submission.operations.iter().zip(logged) {
+            if sent.headers.get(TAGS_HEADER).map_or("", String::as_str) != found.tags.join(",") {
+                return Err(AppendViolation::WrongTags(found.index));
+            }
+        }
         for condition in &submission.conditions {
-            let indexes = self.of(&condition.subject);
-            let next = indexes.get(indexes.partition_point(|&index| index <= condition.unchanged_since));
-            if let Some(&earlier) = next.filter(|&&next| next < first) {
+            let next = self.changes(condition).first().map(|next| next.index);
+            if let Some(earlier) = next.filter(|&next| next < first) {
                 return Err(AppendViolation::TwoWinners {
                     earlier,
                     later: first,
@@ -162,6 +213,7 @@ mod tests {
             run.commit(&[("counter/1", "d 2")], 1);
             run.attempts.push(RecordedAppend {
                 submission: submission(&[("counter/1", "e 1")], &[("counter/1", 0)]),
+                read: None,
                 sdk: None,
                 submitted_micros: 0,
                 outcome: RecordedAppendOutcome::Conflict(1, "counter/1".to_owned()),
@@ -188,9 +240,31 @@ mod tests {
             self.log.extend(logged);
             self.attempts.push(RecordedAppend {
                 submission,
+                read: None,
                 sdk: None,
                 submitted_micros: 0,
                 outcome: RecordedAppendOutcome::Committed(first),
+            });
+        }
+
+        /// Commits an event with these tags, after a read of the tags `a` and `b` that has found nothing.
+        fn enrol(&mut self, subject: &str, tags: &str, searched_through: u64) {
+            self.commit(&[(subject, tags)], 0);
+            self.log.last_mut().unwrap().tags = tags.split(',').map(str::to_owned).collect();
+            let filter = Condition {
+                tags: vec!["a,b".to_owned()],
+                ..Condition::default()
+            };
+            let attempt = self.attempts.last_mut().unwrap();
+            attempt.submission.operations[0].headers = [(TAGS_HEADER.to_owned(), tags.to_owned())].into();
+            attempt.submission.conditions = vec![Condition {
+                unchanged_since: searched_through,
+                ..filter.clone()
+            }];
+            attempt.read = Some(RecordedFilterRead {
+                filter,
+                operations: Vec::new(),
+                searched_through,
             });
         }
     }
@@ -232,6 +306,44 @@ mod tests {
         assert_eq!(
             violation,
             Some(AppendViolation::TwoWinners { earlier: 4, later: 5 })
+        );
+    }
+
+    #[test]
+    fn wrong_winners_reads_and_refusals_with_tags_are_found() {
+        let race = |tags, searched_through| {
+            checked(|run| {
+                run.enrol("", tags, 4);
+                run.enrol("other", "a,b,c", searched_through);
+            })
+        };
+        assert_eq!(race("a,c", 4), None);
+        assert_eq!(
+            race("a,b", 4),
+            Some(AppendViolation::TwoWinners { earlier: 5, later: 6 })
+        );
+        assert_eq!(race("a,b", 5), Some(AppendViolation::WrongRead(5)));
+        let after_enrolment = |change: fn(&mut AppendCheckFixture)| {
+            checked(|run| {
+                run.enrol("one", "a,b", 4);
+                change(run);
+            })
+        };
+        assert_eq!(
+            after_enrolment(|run| run.log[4].tags.clear()),
+            Some(AppendViolation::WrongTags(5))
+        );
+        assert_eq!(
+            after_enrolment(
+                |run| run.attempts[4].read.as_mut().unwrap().operations = run.log.split_at(4).1.to_vec()
+            ),
+            Some(AppendViolation::WrongRead(4))
+        );
+        assert_eq!(
+            after_enrolment(
+                |run| run.attempts[3].submission.conditions = run.attempts[4].submission.conditions.clone()
+            ),
+            Some(AppendViolation::FalseConflict(1))
         );
     }
 

@@ -2,7 +2,7 @@
 
 use super::frontier::HighestObservedCommitIndex;
 use super::sdk_client::SdkConditionalAppendClient;
-use super::{ACCOUNT, COUNTER, RecordedAppend, RecordedAppendOutcome, value};
+use super::{ACCOUNT, COUNTER, RecordedAppend, RecordedAppendOutcome, RecordedFilterRead, enrolments, value};
 use crate::address::ServiceAddress;
 use crate::drivers::{BuiltSdkTestDriver, SdkLanguage};
 use crate::real_time::micros_since;
@@ -10,7 +10,9 @@ use crate::{api, events, load};
 use raftlog_proto::reason::{self, Retry};
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
-use raftlog_proto::v1::{AppendRequest, AppendSubmission, LoggedOperation, ReadManyRequest, ReadRequest};
+use raftlog_proto::v1::{
+    AppendRequest, AppendSubmission, Condition, LoggedOperation, ReadManyRequest, ReadRequest,
+};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -21,7 +23,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
-const CLIENTS: u64 = 32;
+const ACCOUNT_CLIENTS: u64 = 32;
+const ENROLLING_CLIENTS: u64 = 12;
+/// A read of enrolments begins at most this far before the end of the client's last one, so that its length does not grow with the run.
+const READ_BACK_MAX: u64 = 2_000;
 /// Number of account clients that share the client of each SDK.
 const CLIENTS_PER_SDK: usize = 4;
 const COUNTERS: u32 = 8;
@@ -39,6 +44,8 @@ struct ConditionalAppendTestClient {
     name: String,
     sdk: Option<(SdkLanguage, SdkConditionalAppendClient)>,
     has_session: bool,
+    /// For a client that enrols, `searched_through` of its last read.
+    enrolments_read: Option<u64>,
     nodes: Vec<OperationsClient<Channel>>,
     logs: Vec<OperationLogClient<Channel>>,
     frontier: Arc<HighestObservedCommitIndex>,
@@ -74,11 +81,12 @@ impl ConditionalAppendWorkload {
         let frontier = Arc::new(HighestObservedCommitIndex::default());
         let has_used_read_many = Arc::new(AtomicBool::new(false));
         let mut clients = JoinSet::new();
-        for number in 1..=CLIENTS {
+        for number in 1..=ACCOUNT_CLIENTS + ENROLLING_CLIENTS {
             let client = ConditionalAppendTestClient {
                 name: format!("accounts-{number}"),
                 sdk: sdks.next(),
                 has_session: number % 2 == 0,
+                enrolments_read: (number > ACCOUNT_CLIENTS).then_some(0),
                 nodes: nodes.clone(),
                 logs: logs.clone(),
                 frontier: Arc::clone(&frontier),
@@ -115,7 +123,11 @@ impl ConditionalAppendTestClient {
         let mut attempts = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {
             let sequence = attempts.len() as u64 + 1;
-            if let Some(submission) = self.decide(sequence).await {
+            let decision = match self.enrolments_read {
+                Some(known) => self.enrol(sequence, known).await,
+                None => self.decide(sequence).await.map(|submission| (submission, None)),
+            };
+            if let Some((submission, read)) = decision {
                 let submitted_micros = micros_since(began);
                 let answer = self.append(submission.clone(), sequence).await;
                 if let RecordedAppendOutcome::Committed(index) = answer {
@@ -123,6 +135,7 @@ impl ConditionalAppendTestClient {
                 }
                 attempts.push(RecordedAppend {
                     submission,
+                    read,
                     sdk: self.sdk.as_ref().map(|(sdk, _)| *sdk),
                     submitted_micros,
                     outcome: answer,
@@ -157,7 +170,68 @@ impl ConditionalAppendTestClient {
         Some(submission)
     }
 
-    /// The value of a subject, and an index for `unchanged_since`. A stale read is as safe as any other, and makes conflicts more likely.
+    /// Reads the filter of a new enrolment, and completes its condition; `None` if the read fails.
+    async fn enrol(
+        &mut self,
+        sequence: u64,
+        known: u64,
+    ) -> Option<(AppendSubmission, Option<RecordedFilterRead>)> {
+        let mut submission = enrolments::draw(&self.name, sequence, known, &mut self.random);
+        let condition = submission.conditions.first_mut()?;
+        condition.unchanged_since = known.saturating_sub(self.random.random_range(0..=READ_BACK_MAX));
+        let filter = condition.clone();
+        let request = ReadRequest {
+            subject_prefixes: filter.prefixes.clone(),
+            tags: filter.tags.clone(),
+            from_index: filter.unchanged_since + 1,
+            ..ReadRequest::default()
+        };
+        let (operations, searched_through) = self.load(request).await?;
+        self.enrolments_read = Some(searched_through);
+        match self.random.random_range(0..16) {
+            0 => {
+                *condition = Condition {
+                    all: true,
+                    unchanged_since: searched_through,
+                    ..Condition::default()
+                };
+            }
+            // The last event is older, so that a new leader may have to ask its replicator.
+            1..8 => {
+                let before = filter.unchanged_since.min(searched_through);
+                condition.unchanged_since = operations.last().map_or(before, |last| last.index);
+            }
+            _ => condition.unchanged_since = searched_through,
+        }
+        let read = RecordedFilterRead {
+            filter,
+            operations,
+            searched_through,
+        };
+        Some((submission, Some(read)))
+    }
+
+    /// Reads at any node or replicator. A stale read is as safe as any other, and makes conflicts more likely.
+    async fn load(&mut self, mut request: ReadRequest) -> Option<(Vec<LoggedOperation>, u64)> {
+        request.allow_stale = self.random.random_bool(0.2);
+        let log = self.logs.choose(&mut self.random)?.clone();
+        if request.allow_stale {
+            load_by_stream(log, request).await
+        } else if self.random.random() {
+            self.frontier
+                .check(&self.name, load_by_stream(log, request))
+                .await
+        } else {
+            let loaded = self
+                .frontier
+                .check(&self.name, load_by_read_many(log, request))
+                .await?;
+            self.has_used_read_many.store(true, Ordering::Relaxed);
+            Some(loaded)
+        }
+    }
+
+    /// The value of a subject, and an index for `unchanged_since`.
     async fn read(&mut self, subject: &str) -> Option<(i64, u64)> {
         if let Some((_, sdk)) = &mut self.sdk {
             return self.frontier.check(&self.name, Box::pin(sdk.read(subject))).await;
@@ -165,24 +239,9 @@ impl ConditionalAppendTestClient {
         let request = ReadRequest {
             subjects: vec![subject.to_owned()],
             last: 1,
-            allow_stale: self.random.random_bool(0.2),
             ..ReadRequest::default()
         };
-        let log = self.logs.choose(&mut self.random)?.clone();
-        let (operations, searched_through) = if request.allow_stale {
-            load_by_stream(log, request).await?
-        } else if self.random.random() {
-            self.frontier
-                .check(&self.name, load_by_stream(log, request))
-                .await?
-        } else {
-            let loaded = self
-                .frontier
-                .check(&self.name, load_by_read_many(log, request))
-                .await?;
-            self.has_used_read_many.store(true, Ordering::Relaxed);
-            loaded
-        };
+        let (operations, searched_through) = self.load(request).await?;
         let (value, index) = operations
             .last()
             .map_or((0, 0), |last| (value(&last.data), last.index));

@@ -2,16 +2,19 @@
 //! subjects and a conditional append. A checker compares their responses with the log.
 //!
 //! An operation is `NAME VALUE`: a unique name, and the new value of its subject. All subjects begin at 0.
+//!
+//! Further clients append `enrolments`, which they read and guard by tags and prefixes.
 
 mod check;
 mod clients;
+mod enrolments;
 mod frontier;
 mod sdk_client;
 
 pub use check::{AppendViolation, check};
 pub use clients::ConditionalAppendWorkload;
 
-use raftlog_proto::v1::AppendSubmission;
+use raftlog_proto::v1::{AppendSubmission, Condition, LoggedOperation};
 
 /// The beginning of the subjects of counters.
 const COUNTER: &str = "counter/";
@@ -23,12 +26,25 @@ const ACCOUNT: &str = "account/";
 pub struct RecordedAppend {
     /// Its operations and conditions.
     pub submission: AppendSubmission,
+    /// The read on which an enrolment rests.
+    pub read: Option<RecordedFilterRead>,
     /// The SDK that has sent it, if any.
     pub sdk: Option<crate::drivers::SdkLanguage>,
     /// When it was sent for the first time, in microseconds since the load began.
     pub submitted_micros: u64,
     /// The response.
     pub outcome: RecordedAppendOutcome,
+}
+
+/// A read by tags or prefixes.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RecordedFilterRead {
+    /// Its filter. `unchanged_since` is the operation before its first index.
+    pub filter: Condition,
+    /// The operations in the response.
+    pub operations: Vec<LoggedOperation>,
+    /// The index through which it claims to have searched.
+    pub searched_through: u64,
 }
 
 /// The outcome of a submission.

@@ -27,7 +27,7 @@ const SECONDS: &str = "RAFT_TEST_NEMESIS_SECONDS";
 const SECONDS_DEFAULT: u64 = 15;
 
 /// Next to plain operations, clients increment counters and move amounts between accounts, by reads and conditional appends. Some do
-/// so through the SDKs for Rust, Go and Python. Other clients use curl.
+/// so through the SDKs for Rust, Go and Python. Others race for tags and prefixes, or use curl.
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 fn the_cluster_is_linearizable_under_faults() {

@@ -512,12 +512,14 @@ fn possibly_appended(attempt: &RecordedAppend) -> impl Iterator<Item = Indetermi
         })
 }
 
-/// Checks counters and transfers against the log of each replicator.
+/// Checks counters, transfers and enrolments against the log of each replicator.
 async fn check_accounts(cluster: &TestCluster, attempts: &[RecordedAppend]) {
     for node in cluster.numbers() {
         let log = events::log(cluster.replicator_address(node)).await;
         assert_eq!(accounts::check(attempts, &log), Ok(()), "replicator {node}");
     }
+    let (enrolments, attempts): (Vec<_>, Vec<_>) = attempts.iter().partition(|it| it.read.is_some());
+    show_enrolments(&enrolments);
     let committed = |operations: usize| {
         let of_this_kind = attempts
             .iter()
@@ -552,6 +554,19 @@ async fn check_accounts(cluster: &TestCluster, attempts: &[RecordedAppend]) {
         );
         assert!(committed > 0, "the run has shown nothing about the {sdk:?} SDK");
     }
+}
+
+/// Prints what became of the enrolments, and checks that some have won and some have lost.
+fn show_enrolments(attempts: &[&RecordedAppend]) {
+    let count =
+        |has: fn(&RecordedAppendOutcome) -> bool| attempts.iter().filter(|it| has(&it.outcome)).count();
+    let committed = count(|it| matches!(it, RecordedAppendOutcome::Committed(_)));
+    let conflicts = count(|it| matches!(it, RecordedAppendOutcome::Conflict(..)));
+    println!("{committed} enrolments, {conflicts} conflicts by tags or prefixes");
+    assert!(
+        committed.min(conflicts) > 0,
+        "the run has shown nothing about tags"
+    );
 }
 
 /// Deletes the data directory of a process in a pod.
