@@ -81,6 +81,8 @@ impl DeclaredSettingsGuard {
         }
         let all = [
             ("filter", differs!(filter)),
+            // Only a consumer that was created again has other tags. No declaration undoes that, so it stays reported.
+            ("tags", differs!(tags)),
             ("delay", differs!(delay_milliseconds)),
             ("max_leases", differs!(max_leases)),
             ("max_rate", differs!(max_rate)),

@@ -59,6 +59,12 @@ pub enum ConsumerRejection {
          delete the consumer first"
     )]
     OrderMismatch(String),
+    /// The declared tags differ from the consumer's.
+    #[error(
+        "consumer {0} was created with other tags or none, which cannot be changed: use another name, or, if you can lose its position \
+         and pending work, delete the consumer first"
+    )]
+    TagsMismatch(String),
     /// The declared filter differs from the consumer's.
     #[error(
         "consumer {0} has other subjects or prefixes: declare it with update=true to change them, or use another name"
@@ -99,10 +105,10 @@ pub enum ConsumerRejection {
         "the members keep only the operations from {0} on: redeliver from that index, or from a later one"
     )]
     NotRetained(OperationIndex),
-    /// The subject of a redelivery has no operation from this index on, except for tombstones.
+    /// The subject of a redelivery has no operation from this index on, except for tombstones and those that lack the consumer's tags.
     #[error(
-        "the subject has no operation from index {0} on, so nothing can come again: check its spelling with 'raftctl subjects', or give a \
-         lower index"
+        "the subject has no operation from index {0} on that the consumer gets, so nothing can come again: check its spelling with \
+         'raftctl subjects', or give a lower index"
     )]
     NothingToRedeliver(OperationIndex),
     /// A start or a redelivery is not above this cutoff.
@@ -126,9 +132,10 @@ impl ConsumerRejection {
             Self::Invalid(_) | Self::NothingToRedeliver(_) => reason::INVALID_REQUEST,
             Self::Forbidden(_) | Self::OutsidePrefixes(_) => reason::FORBIDDEN,
             Self::NoSuchConsumer(_) => reason::NO_SUCH_CONSUMER,
-            Self::OrderMismatch(_) | Self::FilterMismatch(_) | Self::LongerDelay(_) => {
-                reason::CONSUMER_DIFFERS
-            }
+            Self::OrderMismatch(_)
+            | Self::TagsMismatch(_)
+            | Self::FilterMismatch(_)
+            | Self::LongerDelay(_) => reason::CONSUMER_DIFFERS,
             Self::TooManyQueues(_) => reason::NOT_APPLICABLE,
             Self::TooManyConsumers(..) => reason::TOO_MANY_CONSUMERS,
             Self::Busy(_) => reason::BACKPRESSURE,

@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_model::attributes::SUBMITTER_BYTES_MAX;
+use raftlog_model::attributes::{SUBMITTER_BYTES_MAX, TagFilter};
 use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder};
-use raftlog_replicate_log::selection::SubjectSelection;
+use raftlog_replicate_log::selection::{OperationSelection, SubjectSelection};
 use raftlog_time::ExponentialBackoff;
 use raftlog_time::milliseconds;
 
@@ -17,6 +17,8 @@ use crate::calls::{ConsumerRejection, require};
 use crate::filter;
 
 const NAME_BYTES_MAX: usize = 128;
+/// All alternatives of tags together are no longer than the longest filter, so that a consumer with its queues fits into a checkpoint.
+const TAGS_BYTES_MAX: usize = 16 << 10;
 /// The valid values of `lease_timeout`.
 pub(crate) const LEASE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
 /// No queue waits longer for its next attempt.
@@ -82,6 +84,8 @@ impl DeliveryLimits {
 pub struct ValidatedConsumerSettings {
     /// Its subjects and prefixes are sorted, so that equal filters are equal values.
     pub filter: Arc<ConsumerFilter>,
+    /// Of the operations in the filter, the consumer has only those that match these tags.
+    pub tags: Option<Arc<TagFilter>>,
     /// Which operations are delivered one after the other.
     pub order: DeliveryOrder,
     /// The start that the consumer was created with, or last reset to.
@@ -117,11 +121,23 @@ pub fn check_name(name: &str) -> Result<(), ConsumerRejection> {
     )
 }
 
+/// Checks the tags of a declaration. `None` if there are no alternatives.
+pub(crate) fn checked_tags(given: &v1::ConsumerTags) -> Result<Option<Arc<TagFilter>>, ConsumerRejection> {
+    let tags = TagFilter::parse(&given.alternatives);
+    let tags = tags.map_err(|why| ConsumerRejection::Invalid(format!("the tags are invalid: {why}")))?;
+    require(
+        given.alternatives.iter().map(String::len).sum::<usize>() <= TAGS_BYTES_MAX,
+        "the tags of a consumer have at most 16 KiB in all: give fewer or shorter ones",
+    )?;
+    Ok(tags.map(Arc::new))
+}
+
 impl ValidatedConsumerSettings {
     /// The defaults.
     pub fn new(owner: String) -> Self {
         Self {
             filter: Arc::default(),
+            tags: None,
             order: DeliveryOrder::Subject,
             start: None,
             lease_timeout: Duration::from_secs(30),
@@ -149,9 +165,11 @@ impl ValidatedConsumerSettings {
         let min = duration(given.backoff_min_milliseconds);
         let max = duration(given.backoff_max_milliseconds);
         let filter = given.filter.as_ref().map(filter::normalized).transpose()?;
+        let tags = given.tags.as_ref().map(checked_tags).transpose()?;
         let attempt_timeout = duration(given.attempt_timeout_milliseconds).or(self.attempt_timeout);
         let settings = Self {
             filter: filter.unwrap_or_else(|| Arc::clone(&self.filter)),
+            tags: tags.unwrap_or_else(|| self.tags.clone()),
             order,
             start: self.start.or(given.start.and_then(|start| start.at)),
             lease_timeout: duration(given.lease_timeout_milliseconds).unwrap_or(self.lease_timeout),
@@ -215,6 +233,9 @@ impl ValidatedConsumerSettings {
         };
         v1::ConsumerSettings {
             filter: Some((*self.filter).clone()),
+            tags: self.tags.as_deref().map(|tags| v1::ConsumerTags {
+                alternatives: tags.to_texts(),
+            }),
             order: order.into(),
             start: Some(v1::ConsumerStart { at: self.start }),
             lease_timeout_milliseconds: Some(milliseconds(self.lease_timeout)),
@@ -250,8 +271,14 @@ impl ValidatedConsumerSettings {
     }
 
     /// Selects all operations of the consumer.
-    pub fn selection(&self) -> SubjectSelection {
-        SubjectSelection::Filter(Arc::clone(&self.filter))
+    pub fn selection(&self) -> OperationSelection {
+        self.selection_among(SubjectSelection::Filter(Arc::clone(&self.filter)))
+    }
+
+    /// Selects the operations of the consumer that have these subjects, which are within its filter.
+    pub fn selection_among(&self, subjects: SubjectSelection) -> OperationSelection {
+        let tags = self.tags.clone();
+        OperationSelection { subjects, tags }
     }
 
     /// The name of the queue that a match with this subject belongs to. With the order `log`, the only queue has the empty name.
@@ -263,9 +290,9 @@ impl ValidatedConsumerSettings {
     }
 
     /// Selects the operations of a queue.
-    pub fn selection_of(&self, queue: &Arc<str>) -> SubjectSelection {
+    pub fn selection_of(&self, queue: &Arc<str>) -> OperationSelection {
         match self.order {
-            DeliveryOrder::Subject => SubjectSelection::Subject(Arc::clone(queue)),
+            DeliveryOrder::Subject => self.selection_among(SubjectSelection::Subject(Arc::clone(queue))),
             DeliveryOrder::Log => self.selection(),
         }
     }

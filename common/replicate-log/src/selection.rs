@@ -1,11 +1,45 @@
-//! Selects operations by their subjects. A filter without subjects and prefixes selects every subject that does not begin with `$`.
+//! Selects operations by their subjects and tags. A filter without subjects and prefixes selects every subject that does not begin with `$`.
 
 use std::sync::Arc;
 
+use raftlog_model::attributes::{TagFilter, TagSet, Tags};
 use raftlog_proto::schedule::SCHEDULE_PREFIX;
-use raftlog_proto::v1::ConsumerFilter;
+use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
 
-/// The operations that a read is about.
+/// The operations that a read is about. Both parts have to match.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OperationSelection {
+    /// Their subjects.
+    pub subjects: SubjectSelection,
+    /// Their tags. `None` selects operations with any tags, or with none.
+    pub tags: Option<Arc<TagFilter>>,
+}
+
+impl OperationSelection {
+    /// Whether an operation with this subject and these tags is selected. The tags in the setting of a schedule are those of its future
+    /// operation, and match nothing.
+    pub fn matches(&self, subject: &str, tags: Tags<'_>) -> bool {
+        let has_tags = |own: &Arc<TagFilter>| own.matches(tags) && !subject.starts_with(SCHEDULE_PREFIX);
+        self.subjects.matches(subject) && self.tags.as_ref().is_none_or(has_tags)
+    }
+
+    /// Like [`OperationSelection::matches`], for an operation as clients get it.
+    pub fn matches_logged(&self, operation: &LoggedOperation) -> bool {
+        if self.tags.is_none() {
+            return self.subjects.matches(&operation.subject);
+        }
+        TagSet::new(&operation.tags).is_ok_and(|set| self.matches(&operation.subject, set.tags()))
+    }
+}
+
+/// Selects by subject alone.
+impl From<SubjectSelection> for OperationSelection {
+    fn from(subjects: SubjectSelection) -> Self {
+        Self { subjects, tags: None }
+    }
+}
+
+/// The subjects that a read is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SubjectSelection {
     /// Operations that match the filter of a consumer.

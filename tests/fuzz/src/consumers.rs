@@ -274,7 +274,7 @@ impl ConsumerFuzzHarness {
     fn find(&self, read: &ConsumerReadRequest) -> Option<ConsumerReadResult> {
         let through = Some(read.to.unwrap_or(self.commit())).filter(|to| *to <= self.commit())?;
         let mut selected = self.log.iter().filter(|operation| {
-            (read.from.0..=through.0).contains(&operation.index) && read.selection.matches(&operation.subject)
+            (read.from.0..=through.0).contains(&operation.index) && read.selection.matches_logged(operation)
         });
         if read.from < self.first {
             Some(ConsumerReadResult::Gone { first: self.first })

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_consumer_model::stored::{self, StoredConsumer};
+use raftlog_model::attributes::Tags;
 use raftlog_model::clock::STEP_MAX;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
@@ -79,7 +80,7 @@ impl ExpiryChecker {
                     && self
                         .consumers
                         .values()
-                        .any(|stored| stored.is_pending(index, subject));
+                        .any(|stored| stored.is_pending(index, subject, Tags::default()));
                 if is_unfinished {
                     self.coverage.count(CoveragePoint::UnfinishedExpired);
                 }
@@ -157,8 +158,8 @@ impl ExpiryChecker {
                     format!("operation {index} of {subject}, when {name} goes from {before:?} to {after:?}")
                 };
                 match (
-                    before.is_pending(index, subject),
-                    after.is_pending(index, subject),
+                    before.is_pending(index, subject, Tags::default()),
+                    after.is_pending(index, subject, Tags::default()),
                 ) {
                     (true, false) => {
                         let is_done = self.acknowledged.contains(&(Arc::clone(&change.name), index))

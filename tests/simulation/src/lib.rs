@@ -10,8 +10,8 @@
 //! Each seed also runs the scheduler of the executors `http` and `exec` by itself, see [`run_delivery`], and likewise the core of
 //! consumers, see [`run_consumers`]. Some seeds run a second cluster [with consumers](SimOptions::with_consumers). Those that keep all
 //! operations run another [with an admin scenario](SimOptions::with_admin_scenario). Some run one [with
-//! erasures](SimOptions::with_erasures), and others one [with expiry](SimOptions::with_expiry) or [with
-//! schedules](SimOptions::with_schedules).
+//! erasures](SimOptions::with_erasures), and others one [with expiry](SimOptions::with_expiry), [with
+//! schedules](SimOptions::with_schedules) or [with tags](SimOptions::with_tags).
 //!
 //! ```
 //! use simulation::{SimCluster, SimOptions};
@@ -34,6 +34,7 @@ mod erasures;
 mod event;
 mod expiry;
 mod fault;
+mod filters;
 pub mod invariants;
 mod latency_matrix;
 mod leader_execution;
@@ -53,7 +54,9 @@ mod wall_clocks;
 
 pub use admin_scenario::SimAdminScenario;
 pub use cluster::{CommitLatencyWorkload, SimCluster, SimRunOutcome};
-pub use consumers::{run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers};
+pub use consumers::{
+    run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers, run_tagged_consumers,
+};
 pub use delivery::run_delivery;
 pub use fault::SimFault;
 pub use latency_matrix::LatencyMatrix;

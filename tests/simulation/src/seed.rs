@@ -1,5 +1,5 @@
 //! Runs one seed: first the scheduler of deliveries and the core of consumers, then the cluster, and for some seeds further clusters, with
-//! consumers, an admin scenario, erasures, expiry or schedules.
+//! consumers, an admin scenario, erasures, expiry, schedules or tags.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,7 +7,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raftlog_planted::with_bug;
 
 use crate::cluster::{SimCluster, SimRunOutcome};
-use crate::consumers::{run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers};
+use crate::consumers::{
+    run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers, run_tagged_consumers,
+};
 use crate::delivery::run_delivery;
 use crate::options::SimOptions;
 use crate::violation::InvariantViolation;
@@ -23,7 +25,7 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
         }
     };
     let run = || {
-        if options.admin_scenario.is_some() || options.has_server_operations() {
+        if options.admin_scenario.is_some() || options.has_server_operations() || options.tags {
             return Ok(run_cluster(options));
         }
         run_delivery(options.seed, prints_story)?;
@@ -34,6 +36,7 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
             run_limited_consumers(options.seed, prints_story)?;
         }
         run_pooled_consumers(options.seed, prints_story)?;
+        run_tagged_consumers(options.seed, prints_story)?;
         let mut outcome = run_cluster(options);
         for options in [
             options.with_consumers(),
@@ -41,6 +44,7 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
             options.with_erasures(),
             options.with_expiry(),
             options.with_schedules(),
+            options.with_tags(),
         ]
         .iter()
         .flatten()

@@ -10,7 +10,7 @@ use raftlog_model::ids::OperationIndex;
 use simulation::coverage::{CoveragePoint, SimCoverage};
 use simulation::{
     SimCluster, SimOptions, SimOverrides, SimRetentionMode, SimRunOutcome, run_consumers, run_delivery,
-    run_limited_consumers, run_managed_consumers, run_pooled_consumers, run_seed,
+    run_limited_consumers, run_managed_consumers, run_pooled_consumers, run_seed, run_tagged_consumers,
 };
 
 fn run(options: &SimOptions) -> SimRunOutcome {
@@ -165,6 +165,15 @@ fn limits_and_postponements_keep_their_rules_under_faults() {
 }
 
 #[test]
+fn consumers_with_tags_get_exactly_their_operations_under_faults() {
+    let seeds = std::env::var("RAFT_TEST_ROUNDS").map_or(12, |rounds| rounds.parse().unwrap());
+    for seed in 0..seeds {
+        run_tagged_consumers(seed, true)
+            .unwrap_or_else(|violation| panic!("seed {seed} violates {violation}"));
+    }
+}
+
+#[test]
 fn pool_and_rounds_of_checkpoints_keep_their_rules_under_faults() {
     let seeds = std::env::var("RAFT_TEST_ROUNDS").map_or(20, |rounds| rounds.parse().unwrap());
     let is_expected = |seen: &CoveragePoint| seen.name().starts_with("pool:");
@@ -259,6 +268,11 @@ fn expiry_loses_nothing_else_and_hides_nothing() {
 #[test]
 fn schedules_fire_exactly_once_and_never_early() {
     run_until_covered("schedules:", &[6, 0, 23], |first| Some(first.scheduling()));
+}
+
+#[test]
+fn conditions_with_tags_and_prefixes_are_exact() {
+    run_until_covered("tags:", &[], |first| Some(first.tagging()));
 }
 
 /// Runs further clusters of seeds until each point of coverage with this prefix has occurred.

@@ -43,6 +43,12 @@ pub(super) fn may_follow(
 
 /// The level above [`IMPLIED_MAX`] that the settings of these consumers need. Below it, their workers could not declare them.
 pub(super) fn of_consumers(consumers: &StoredConsumers) -> Option<FeatureLevel> {
+    if consumers
+        .values()
+        .any(|consumer| consumer.settings.tags.is_some())
+    {
+        return Some(FeatureLevel::TAGS);
+    }
     if table(consumers)
         .to_changes()
         .any(|change| stores_gated_key(&change))

@@ -11,6 +11,7 @@ use raftlog_consumer_model::stored::{
     self, PendingFilterUpdate, StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait,
 };
 use raftlog_consumer_model::worker_name::WorkerName;
+use raftlog_model::attributes::TagFilter;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
@@ -267,6 +268,24 @@ async fn archived_table_has_no_workers_and_is_restored_at_the_level_of_its_setti
     let (_, state) = replay(&prepare(&store, RestoreTarget::Last).await).await;
     assert_eq!(stored::decode(&state.table).unwrap(), expected);
     assert!(state.feature_level > FeatureLevel::CONSUMERS);
+}
+
+#[tokio::test]
+async fn restored_consumer_keeps_its_tags_and_has_their_level() {
+    let (_, store) = store();
+    let mut tagged = consumer(12, None);
+    tagged.settings.tags = TagFilter::parse(&["a,b", "c"]).unwrap().map(Arc::new);
+    let expected = StoredConsumers::from([("c".into(), tagged)]);
+    let mut cluster = cluster(12, 8, "log");
+    cluster.table = Some(ExportedConsumerTable {
+        index: 12,
+        revision: 1,
+        consumers: expected.clone(),
+    });
+    archive(&cluster, &store).await;
+    let (_, state) = replay(&prepare(&store, RestoreTarget::Last).await).await;
+    assert_eq!(stored::decode(&state.table).unwrap(), expected);
+    assert_eq!(state.feature_level, FeatureLevel::TAGS);
 }
 
 #[tokio::test]

@@ -9,13 +9,16 @@ use raftlog_proto::{
     rate::OperationRate,
     reason,
     v1::{
-        ConsumerFilter, ConsumerOrder, ConsumerSettings, ConsumerStart, DeclareConsumerRequest,
+        ConsumerFilter, ConsumerOrder, ConsumerSettings, ConsumerStart, ConsumerTags, DeclareConsumerRequest,
         consumer_start::At,
     },
 };
 
 use crate::{
-    settings::flags::{self, duration},
+    settings::{
+        flags::{self, duration},
+        tags::TagFilterFlags,
+    },
     terminal::failure::CliError,
 };
 
@@ -39,6 +42,8 @@ pub(crate) struct ConsumerDeclarationFlags {
     /// All operations whose subject does not begin with $, which is the default of a new consumer
     #[arg(long, conflicts_with_all = ["subjects", "prefixes"])]
     all_subjects: bool,
+    #[command(flatten)]
+    tags: TagFilterFlags,
     /// Allow a shorter delay, and other subjects or prefixes than the consumer has. They apply from its position on, and queues outside
     /// them are removed
     #[arg(long)]
@@ -81,10 +86,15 @@ impl ConsumerDeclarationFlags {
             Some(ConsumerOrderFlag::Subject) => ConsumerOrder::Subject,
             Some(ConsumerOrderFlag::Log) => ConsumerOrder::Log,
         };
+        let alternatives = self.tags.alternatives().iter().map(|set| set.as_str().to_owned());
+        let tags = ConsumerTags {
+            alternatives: alternatives.collect(),
+        };
         DeclareConsumerRequest {
             name: self.name.clone(),
             settings: Some(ConsumerSettings {
                 filter: (self.all_subjects || filter != ConsumerFilter::default()).then_some(filter),
+                tags: (!self.tags.is_empty()).then_some(tags),
                 order: order.into(),
                 start: self.start,
                 lease_timeout_milliseconds: self.lease_timeout.map(milliseconds),
@@ -96,7 +106,8 @@ impl ConsumerDeclarationFlags {
             update: self.update,
             // Without a name, an update replaces the filter at once.
             worker: String::new(),
-            guarded_name: Default::default(),
+            // The SDK moves the name here if there are tags.
+            guarded_name: String::new(),
         }
     }
 
@@ -109,7 +120,7 @@ impl ConsumerDeclarationFlags {
         match &error {
             Error::Refused { reason, .. } if reason == reason::CONSUMER_DIFFERS && !self.update => {
                 CliError::from(error).with_note(
-                    "--update allows other subjects or prefixes and a shorter delay, but no other order",
+                    "--update allows other subjects or prefixes and a shorter delay, but no other order or tags",
                 )
             }
             _ => error.into(),

@@ -23,6 +23,7 @@ function factsOf({ consumer, last_pull: lastPull }) {
   const scheduled = consumer.scheduled ? `, ${count(consumer.scheduled, 'event')} not due yet` : '';
   return [
     ['Filter', `${filter}${consumer.order === 'log' ? ', as one queue' : ''}`],
+    ['Tags', consumer.tags?.map((all) => all.join(',')).join(' or ')],
     ['Position', number(consumer.position)],
     ['Last pull', lastPull],
     ['Delay', consumer.delay && `${consumer.delay}${scheduled}`],

@@ -16,8 +16,9 @@
 //! | `m` | `max_leases` and `max_rate` as `raftlog.v1.ConsumerSettings`, if there is a limit |
 //! | `z` and the subject of an open queue | `postponements u32`, and a value as for `w`, if the queue has postponements |
 //! | `o` and the subject of a dormant queue | a [`StoredQueueExtent`], the byte `q`, `w` or `z`, and a value as for that key |
+//! | `t` | `raftlog.v1.ConsumerTags`, if there are tags. A version without tags rejects this key, whereas it would drop a field of `s` |
 //!
-//! Numbers are little-endian. The keys from `w` on need feature level 5, and those from `m` on need feature level 6.
+//! Numbers are little-endian. The keys from `w` on need feature level 5, those from `m` on level 6, and `t` level 7.
 
 pub mod round;
 mod values;
@@ -28,7 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use raftlog_model::attributes::check_subject;
+use raftlog_model::attributes::{Tags, check_subject};
 use raftlog_model::codec::LogDecodeError;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{
@@ -38,7 +39,7 @@ use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_time::milliseconds;
 
-use crate::settings::{DeliveryLimits, DeliveryOrder, ValidatedConsumerSettings, check_name};
+use crate::settings::{DeliveryLimits, DeliveryOrder, ValidatedConsumerSettings, check_name, checked_tags};
 pub use values::{
     PendingDeliveryDelayReduction, PendingFilterUpdate, QueueWaitCause, StoredLease, StoredQueueExtent,
     StoredQueueRow, StoredRetryWait,
@@ -56,6 +57,7 @@ const DELAY: &[u8] = b"d";
 const DELAY_REDUCTION: &[u8] = b"r";
 const PAUSED: &[u8] = b"h";
 const LIMITS: &[u8] = b"m";
+const TAGS: &[u8] = b"t";
 const QUEUE: u8 = b'q';
 const WAITING_QUEUE: u8 = b'w';
 const POSTPONED_QUEUE: u8 = b'z';
@@ -123,10 +125,10 @@ pub fn check_size(table: &ReplicatedKvTable) -> Result<(), LogDecodeError> {
 }
 
 impl StoredConsumer {
-    /// Whether the operation matches the filter, and is not done.
-    pub fn is_pending(&self, index: OperationIndex, subject: &str) -> bool {
+    /// Whether the operation matches the filter and the tags, and is not done.
+    pub fn is_pending(&self, index: OperationIndex, subject: &str, tags: Tags<'_>) -> bool {
         let row = self.rows.get(self.settings.queue_of(subject));
-        self.settings.selection().matches(subject)
+        self.settings.selection().matches(subject, tags)
             && (index > self.position || row.is_some_and(|row| row.next <= index))
     }
 
@@ -228,6 +230,10 @@ impl StoredConsumer {
             settings.delay_milliseconds = self.settings.earlier_delay.map(milliseconds);
             settings.max_leases = None;
             settings.max_rate = None;
+            let tags = settings.tags.take();
+            if before.and_then(|before| before.settings.tags.as_ref()) != self.settings.tags.as_ref() {
+                values.insert(TAGS.into(), tags.map(|tags| tags.encode_to_vec().into()));
+            }
             values.insert(SETTINGS.into(), Some(settings.encode_to_vec().into()));
         }
         if before.is_none_or(|before| before.position != self.position) {
@@ -331,6 +337,7 @@ impl StoredConsumer {
                 DELAY_REDUCTION,
                 PAUSED,
                 LIMITS,
+                TAGS,
             ]
             .contains(&key)
             {
@@ -366,6 +373,8 @@ fn decode_settings(group: &TableGroup) -> Option<ValidatedConsumerSettings> {
     plant!(LimitsNotLoaded, let limits = &[][..]);
     let limits = v1::ConsumerSettings::decode(limits).ok()?;
     settings.limits = DeliveryLimits::default().with(&limits).ok()?;
+    let tags = v1::ConsumerTags::decode(group.get(TAGS).unwrap_or_default()).ok()?;
+    settings.tags = checked_tags(&tags).ok()?;
     Some(settings)
 }
 

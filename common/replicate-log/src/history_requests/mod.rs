@@ -74,7 +74,7 @@ impl AnyHistoryRequest {
     pub fn decode(message: v1::HistoryQuestion) -> Option<Self> {
         let from = OperationIndex(message.from_index);
         let to = OperationIndex(message.to_index);
-        let range = SubjectFilteredLogRange::decode(message.selection, from, to);
+        let range = SubjectFilteredLogRange::decode(message.selection, &message.tags, from, to);
         let aged = |erasure, kind| {
             Self::AgedOperations(AgedOperationsRequest {
                 erasure,

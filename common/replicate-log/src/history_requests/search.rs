@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use prost::Message as _;
+use raftlog_model::attributes::TagFilter;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::history_question::{Selection, Wanted};
 use raftlog_proto::v1::{self, LoggedOperation};
 use raftlog_time::UnixMicros;
 
 use super::HistoryRpc;
-use crate::selection::SubjectSelection;
+use crate::selection::{OperationSelection, SubjectSelection};
 
 /// A response for another member ends with the operation that reaches this size.
 const SENT_BYTES_MAX: u32 = 1 << 20;
@@ -17,8 +18,8 @@ const SENT_BYTES_MAX: u32 = 1 << 20;
 /// A range of committed operations, and the selection of its **matches**.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubjectFilteredLogRange {
-    /// The subjects that match.
-    pub selection: SubjectSelection,
+    /// The operations that match.
+    pub selection: OperationSelection,
     /// The first index; at least 1.
     pub from: OperationIndex,
     /// The last index.
@@ -28,19 +29,22 @@ pub struct SubjectFilteredLogRange {
 impl SubjectFilteredLogRange {
     pub(super) fn decode(
         selection: Option<Selection>,
+        tags: &[String],
         from: OperationIndex,
         to: OperationIndex,
     ) -> Option<Self> {
-        let selection = match selection? {
+        let subjects = match selection? {
             Selection::Filter(filter) => SubjectSelection::Filter(Arc::new(filter)),
             Selection::Subject(subject) => SubjectSelection::Subject(subject.into()),
         };
+        let tags = TagFilter::parse(tags).ok()?.map(Arc::new);
+        let selection = OperationSelection { subjects, tags };
         let is_valid = (1..=to.0).contains(&from.0);
         is_valid.then_some(Self { selection, from, to })
     }
 
     fn encode(&self, wanted: Wanted) -> v1::HistoryQuestion {
-        let selection = match &self.selection {
+        let selection = match &self.selection.subjects {
             SubjectSelection::Filter(filter) => Selection::Filter((**filter).clone()),
             SubjectSelection::Subject(subject) => Selection::Subject(subject.to_string()),
         };
@@ -48,8 +52,8 @@ impl SubjectFilteredLogRange {
             from_index: self.from.0,
             to_index: self.to.0,
             selection: Some(selection),
+            tags: self.selection.tags.as_deref().map_or_default(TagFilter::to_texts),
             wanted: Some(wanted),
-            tags: Default::default(),
         }
     }
 
@@ -115,7 +119,7 @@ impl HistoryRpc for FilteredLogReadRequest {
             // Decoding from a slice copies the data, so the operation does not keep the whole message in memory.
             let operation = LoggedOperation::decode(&encoded[..]).ok()?;
             let index = OperationIndex(operation.index);
-            if index <= last || index > through || !self.range.selection.matches(&operation.subject) {
+            if index <= last || index > through || !self.range.selection.matches_logged(&operation) {
                 return None;
             }
             last = index;
@@ -186,7 +190,7 @@ impl HistoryRpc for LogIndexForTimeRequest {
     fn encode(&self) -> v1::HistoryQuestion {
         // The receiver requires a selection and a first index, although it uses neither.
         let range = SubjectFilteredLogRange {
-            selection: SubjectSelection::Filter(Arc::default()),
+            selection: SubjectSelection::Filter(Arc::default()).into(),
             from: OperationIndex(1),
             to: self.to,
         };

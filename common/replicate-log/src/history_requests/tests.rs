@@ -1,4 +1,7 @@
+use std::sync::Arc;
+
 use prost::Message as _;
+use raftlog_model::attributes::TagFilter;
 
 use super::*;
 use crate::CopiedOperations;
@@ -10,7 +13,7 @@ const TO: OperationIndex = OperationIndex(9);
 
 fn range() -> SubjectFilteredLogRange {
     SubjectFilteredLogRange {
-        selection: SubjectSelection::Subject("a".into()),
+        selection: SubjectSelection::Subject("a".into()).into(),
         from: FROM,
         to: TO,
     }
@@ -171,4 +174,33 @@ fn response_has_to_fit_its_request() {
         to: FROM,
     };
     assert_eq!(find.decode_response(part), None);
+}
+
+#[test]
+fn tags_reach_the_other_member_and_its_response_has_to_match_them() {
+    let mut read = FilteredLogReadRequest {
+        range: range(),
+        bytes_max: 7,
+    };
+    read.range.selection.tags = TagFilter::parse(&["x,y"]).unwrap().map(Arc::new);
+    let mut question = read.encode();
+    assert_eq!(
+        AnyHistoryRequest::decode(question.clone()),
+        Some(AnyHistoryRequest::ReadMatches(read.clone()))
+    );
+    question.tags.push(String::new());
+    assert_eq!(AnyHistoryRequest::decode(question), None);
+    for (tags, fits) in [(&["w", "x", "y"][..], true), (&["x"], false), (&[], false)] {
+        let operation = v1::LoggedOperation {
+            index: 3,
+            subject: "a".into(),
+            tags: tags.iter().map(ToString::to_string).collect(),
+            ..Default::default()
+        };
+        let part = FilteredLogReadRequest::encode_response(FilteredLogReadResponse {
+            operations: vec![operation],
+            through: THROUGH,
+        });
+        assert_eq!(read.decode_response(part).is_some(), fits, "{tags:?}");
+    }
 }

@@ -1,6 +1,9 @@
 //! The interface of the core: the calls of clients.
 
+use std::sync::Arc;
+
 use raftlog_consumer_model::calls::{ConsumerRejection, Request};
+use raftlog_model::attributes::TagFilter;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
 use raftlog_time::UnixMicros;
@@ -33,5 +36,14 @@ pub enum ConsumerCallAdmission {
     /// The call gets exactly one [`ConsumerEffect::Respond`](crate::ConsumerEffect::Respond), unless it is cancelled.
     Accepted,
     /// The core returns the call, and has changed nothing. The driver has to fill in [`ConsumerApiCall::start`], and make the call again.
-    StartNeeded(Box<ConsumerApiCall>),
+    StartNeeded(ConsumerStartSearch),
+}
+
+/// A call whose start has to be looked up.
+#[derive(Debug)]
+pub struct ConsumerStartSearch {
+    /// The call.
+    pub call: Box<ConsumerApiCall>,
+    /// For a redelivery, the tags of the consumer. Its start is an operation that matches them.
+    pub tags: Option<Arc<TagFilter>>,
 }

@@ -55,14 +55,14 @@ use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-pub use api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId};
+pub use api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerStartSearch};
 use consumer::views::stored::StoredConsumerView;
 pub use effect::ConsumerEffect;
 use epoch::ConsumerEpoch;
 use log_clock::LogClock;
 pub use read::{
-    ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
-    weight,
+    ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, OperationSelection,
+    SubjectSelection, weight,
 };
 
 /// At this interval, positions move past the operations that do not match, and consumers review their workers. All do so at the same time,

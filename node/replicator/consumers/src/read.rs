@@ -5,7 +5,8 @@ use std::sync::Arc;
 use prost::Message as _;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
-pub use raftlog_replicate_log::selection::SubjectSelection;
+use raftlog_replicate_log::erasure::ErasureSelection;
+pub use raftlog_replicate_log::selection::{OperationSelection, SubjectSelection};
 use raftlog_time::UnixMicros;
 
 use crate::api::ConsumerCallId;
@@ -25,6 +26,8 @@ pub enum ConsumerReadPurpose {
     RefillAll,
     /// For the `$erase` operations that the consumer has not applied yet.
     Erasures,
+    /// For the tombstones that this erasure by tags has made, whatever the selection of the read is. Only their indexes and subjects count.
+    Tombstones(Arc<ErasureSelection>),
     /// To count the selected operations for the pending count with this number. The result is [`ConsumerReadResult::Count`].
     Count(u64),
     /// To count only those whose time is at most this. The result is [`ConsumerReadResult::Due`].
@@ -43,7 +46,7 @@ pub struct ConsumerReadRequest {
     /// The purpose of the result.
     pub purpose: ConsumerReadPurpose,
     /// The operations that are wanted.
-    pub selection: SubjectSelection,
+    pub selection: OperationSelection,
     /// The first index; at least 1.
     pub from: OperationIndex,
     /// The last index. It is committed, though the replicator may learn that only later. Only a scan may have no last index: it then waits
@@ -91,6 +94,8 @@ pub fn weight(operation: &LoggedOperation) -> usize {
     const NODE_BYTES: usize = 640;
     /// If the map has several nodes, each is about half full.
     const HEADERS_PER_NODE: usize = 5;
+    /// The size of a tag in memory, without its text.
+    const TAG_BYTES: usize = 64;
     let headers = NODE_BYTES * operation.headers.len().div_ceil(HEADERS_PER_NODE);
-    operation.encoded_len() + FIXED_BYTES + headers
+    operation.encoded_len() + FIXED_BYTES + headers + TAG_BYTES * operation.tags.len()
 }

@@ -414,7 +414,7 @@ impl SimCluster {
         let mut through = None;
         for operation in fetched {
             through = Some(operation.index);
-            if !operation.is_erased && read.selection.matches(operation.subject()) {
+            if !operation.is_erased && read.selection.matches(operation.subject(), operation.tags()) {
                 let index = operation.index.0;
                 let subject = operation.subject().into();
                 let data = operation.data.clone();

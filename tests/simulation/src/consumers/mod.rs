@@ -47,7 +47,9 @@ use clients::{SimConsumerCall, SimConsumerClients};
 use progress::ConsumerProgressModel;
 pub(crate) use server::ConsumerCoreWithOracle;
 use service::SimWorkerDeployment;
-pub use standalone::{run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers};
+pub use standalone::{
+    run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers, run_tagged_consumers,
+};
 use subjects::SubjectIndexModel;
 
 use crate::coverage::{CoveragePoint, SimCoverage};

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::Request;
 use raftlog_consumers::{
     ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
 };
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::ReplicatedKvTableDelta;
-use raftlog_proto::v1::LoggedOperation;
+use raftlog_proto::v1::{ConsumerTags, LoggedOperation};
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_replicate_log::proposal::{
     LogEnd, ProposalAnswer, ProposalId, ProposalOutcome, ReplicatorProposal,
@@ -26,6 +27,7 @@ use super::clients::SimConsumerCall;
 use super::management::{self, ConsumerSimScenario};
 use super::server::checkpoint_of;
 use super::service::{SimWorkerDeployment, SimWorkerDeploymentRevision};
+use super::subjects::{DECLARED_TAGS, MATCHING_TAGS, OTHER_TAGS};
 use super::workers::ENTRY_STAYS_FOR;
 use super::{ConsumerCoreWithOracle, ConsumerSimWorld, decode, filters, limits};
 use crate::coverage::SimCoverage;
@@ -81,12 +83,32 @@ pub fn run_limited_consumers(seed: u64, prints_story: bool) -> Result<SimCoverag
 
 /// One of those scenarios with tiny shares and checkpoints, so that queues become dormant, and rounds are interrupted.
 pub fn run_pooled_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, InvariantViolation> {
-    let scenario = match seed % 3 {
+    complete_run(
+        || ConsumerSimRun::new(seed, any_scenario(seed)).with_pool(),
+        prints_story,
+    )
+}
+
+/// One of those scenarios, with or without the pool, in which all consumers have tags that half of the operations match.
+pub fn run_tagged_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, InvariantViolation> {
+    let begin = || {
+        let mut run = ConsumerSimRun::new(seed, any_scenario(seed));
+        run.has_tags = true;
+        if seed.is_multiple_of(2) {
+            run
+        } else {
+            run.with_pool()
+        }
+    };
+    complete_run(begin, prints_story)
+}
+
+fn any_scenario(seed: u64) -> ConsumerSimScenario {
+    match seed % 3 {
         0 => ConsumerSimScenario::Plain,
         1 => ConsumerSimScenario::Managed,
         _ => ConsumerSimScenario::Limited,
-    };
-    complete_run(|| ConsumerSimRun::new(seed, scenario).with_pool(), prints_story)
+    }
 }
 
 fn run_scenario(
@@ -145,6 +167,7 @@ struct ConsumerSimRun {
     fault_milliseconds_max: u64,
     pace: SimConsumerCallRate,
     drops_history: bool,
+    has_tags: bool,
     /// The process was asked to stop.
     is_stopping: bool,
     now: MonotonicTime,
@@ -182,6 +205,7 @@ impl ConsumerSimRun {
             fault_milliseconds_max: world.clients.one_of(&[3_000, 3_000, 15_000]),
             pace: SimConsumerCallRate::FAST,
             drops_history: world.clients.goes_wrong(3),
+            has_tags: false,
             is_stopping: false,
             world,
             now: MonotonicTime(0),
@@ -401,6 +425,12 @@ impl ConsumerSimRun {
             if self.is_limited() {
                 limits::postpone_some(&mut errand.request, &mut self.world.clients);
             }
+            if let Request::Declare(declaration) = &mut errand.request
+                && self.has_tags
+            {
+                let alternatives = DECLARED_TAGS.map(str::to_owned).into();
+                declaration.settings.get_or_insert_default().tags = Some(ConsumerTags { alternatives });
+            }
             self.server.call(self.now, errand, range, &mut self.world)?;
             self.poll()?;
         }
@@ -487,6 +517,13 @@ impl ConsumerSimRun {
                 .clients
                 .one_of(&["", "$x", "s0", &numbered, &numbered, &numbered, &numbered]);
             self.world.log.push_at(subject, time);
+            if self.has_tags {
+                let tags = self
+                    .world
+                    .clients
+                    .one_of([MATCHING_TAGS, OTHER_TAGS].as_flattened());
+                self.world.log.tag_last(tags);
+            }
         }
         self.schedule(50, ConsumerSimEvent::LearnCommit);
         self.schedule(2_000, ConsumerSimEvent::Append);
@@ -605,7 +642,7 @@ impl ConsumerSimRun {
         let mut bytes = 0;
         for index in read.from.through(through) {
             let subject = self.world.log.of(index.0);
-            if read.selection.matches(subject) {
+            if self.world.log.is_selected(read, index) {
                 let operation = LoggedOperation {
                     index: index.0,
                     subject: subject.to_string(),

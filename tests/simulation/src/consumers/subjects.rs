@@ -1,18 +1,29 @@
-//! The subjects and times of the committed operations.
+//! The subjects, tags and times of the committed operations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftlog_consumers::{ConsumerReadRequest, ConsumerReadResult};
+use raftlog_model::attributes::Tags;
 use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
+
+/// The alternatives that all consumers of a run with tags have.
+pub(super) const DECLARED_TAGS: [&str; 2] = ["a,b", "c"];
+/// The tags of operations that match [`DECLARED_TAGS`].
+pub(super) const MATCHING_TAGS: [&str; 3] = ["a,b", "c", "a,b,d"];
+/// The tags of operations that do not.
+pub(super) const OTHER_TAGS: [&str; 3] = ["", "a", "b,d"];
 
 #[derive(Debug, Default)]
 pub(crate) struct SubjectIndexModel {
     by_index: Vec<Arc<str>>,
     /// Only managed runs have times other than 0.
     times: Vec<UnixMicros>,
-    /// Without erased operations: a consumer may or may not have done those.
+    /// The tags of each operation in a run with tags, and otherwise empty.
+    tags: Vec<&'static str>,
+    /// Without erased operations: a consumer may or may not have done those. And without those that have [`OTHER_TAGS`], so that the models
+    /// neither expect nor accept them.
     by_subject: BTreeMap<Arc<str>, Vec<u64>>,
     /// The erasure of each erased operation.
     erased_by: BTreeMap<OperationIndex, OperationIndex>,
@@ -28,6 +39,24 @@ impl SubjectIndexModel {
         self.by_index.push(subject.into());
         let last = self.last();
         self.by_subject.entry(subject.into()).or_default().push(last.0);
+    }
+
+    /// Gives the last operation its tags. A run does so for all operations, or for none.
+    pub(super) fn tag_last(&mut self, tags: &'static str) {
+        self.tags.push(tags);
+        if !MATCHING_TAGS.contains(&tags) {
+            let subject = self.by_index.last().expect("an operation was pushed");
+            self.by_subject.entry(Arc::clone(subject)).or_default().pop();
+        }
+    }
+
+    /// Whether a read selects an operation.
+    pub(super) fn is_selected(&self, read: &ConsumerReadRequest, index: OperationIndex) -> bool {
+        let tags = self
+            .tags
+            .get(usize::try_from(index.0 - 1).expect("the index fits"));
+        let tags = tags.map_or_default(|text| Tags::from_stored(text.as_bytes()));
+        read.selection.matches(self.of(index.0), tags)
     }
 
     /// Records all erased operations, each with its erasure.
@@ -83,13 +112,22 @@ impl SubjectIndexModel {
     /// The number of the operations that a read selects, as far as they are committed.
     pub(crate) fn count(&self, read: &ConsumerReadRequest, commit: OperationIndex) -> u64 {
         let to = read.to.unwrap_or(commit);
-        let selected = self.all().filter(|(subject, _)| read.selection.matches(subject));
+        if !self.tags.is_empty() {
+            let selected = read
+                .from
+                .through(to)
+                .filter(|index| self.is_selected(read, *index));
+            return selected.count() as u64;
+        }
+        let selected = self
+            .all()
+            .filter(|(subject, _)| read.selection.subjects.matches(subject));
         let counts = selected.map(|(_, indexes)| {
             let through = |last: OperationIndex| indexes.partition_point(|index| *index <= last.0);
             through(to).saturating_sub(through(read.from - 1)) as u64
         });
         let not_yet_erased = self.erased_by.iter().filter(|(index, by)| {
-            **by > commit && (read.from..=to).contains(index) && read.selection.matches(self.of(index.0))
+            **by > commit && (read.from..=to).contains(index) && self.is_selected(read, **index)
         });
         counts.sum::<u64>() + not_yet_erased.count() as u64
     }
@@ -125,8 +163,6 @@ impl SubjectIndexModel {
         read: &ConsumerReadRequest,
         to: OperationIndex,
     ) -> Option<OperationIndex> {
-        read.from
-            .through(to)
-            .find(|index| read.selection.matches(self.of(index.0)))
+        read.from.through(to).find(|index| self.is_selected(read, *index))
     }
 }

@@ -230,6 +230,7 @@ mod tests {
             ("redeliver m --from 1", false),
             ("delete", false),
             ("add m --prefix=", false),
+            ("add m --tags=", false),
             ("add m --all-subjects --prefix a", false),
             ("queues m --state stuck", false),
         ] {
@@ -250,6 +251,10 @@ mod tests {
         ] {
             assert_eq!(settings(line).attempt_timeout_milliseconds, Some(expected));
         }
+        assert_eq!(
+            settings("add m --tags b,a --tags c").tags.unwrap().alternatives,
+            ["a,b", "c"]
+        );
         assert_eq!(
             settings("add m --all-subjects").filter,
             Some(ConsumerFilter::default())

@@ -58,13 +58,20 @@ pub(super) fn notes(observed: &ObservedConsumer) -> Vec<String> {
     let limit = observed
         .reached_limit()
         .map(|limit| format!("limited by {limit}"));
-    let own = [paused, delay, limit, observed.scheduled(), unparked];
+    let tags = tags(observed).map(|tags| format!("tags {tags}"));
+    let own = [paused, tags, delay, limit, observed.scheduled(), unparked];
     let lines = own
         .into_iter()
         .flatten()
         .chain(consumer_causes::requested_waits(observed))
         .chain(consumer_causes::lines(observed));
     lines.map(|line| format!("Consumer {name}: {line}")).collect()
+}
+
+/// The tags, if there are any, such as `a,b or c`.
+fn tags(observed: &ObservedConsumer) -> Option<String> {
+    let tags = observed.consumer.settings.as_ref()?.tags.as_ref()?;
+    Some(printable(tags.alternatives.join(" or ").as_bytes()))
 }
 
 /// The delay, if there is one, with the shorter one that an update has requested.
@@ -172,9 +179,12 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
         .filter(|timeout| *timeout > 0);
     let leases = settings.max_leases.filter(|slots| *slots > 0);
     let rate = OperationRate::limit_of(settings.max_rate());
+    let selection = [
+        Some(("Name", observed.consumer.name.clone())),
+        Some(("Filter", filter(&settings))),
+        tags(observed).map(|tags| ("Tags", tags)),
+    ];
     let facts = [
-        ("Name", observed.consumer.name.clone()),
-        ("Filter", filter(&settings)),
         ("Order", order.to_owned()),
         ("Lease timeout", duration(settings.lease_timeout_milliseconds())),
         (
@@ -214,8 +224,10 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
         unparked(observed).map(|operations| ("Not parked", operations)),
         consumer_causes::longest_lease(observed).map(|lease| ("Longest lease", lease)),
     ];
-    let lines: Vec<String> = facts
+    let lines: Vec<String> = selection
         .into_iter()
+        .flatten()
+        .chain(facts)
         .map(labelled)
         .chain(details.into_iter().map(|line| (String::new(), line)))
         .chain(further.into_iter().flatten().map(labelled))

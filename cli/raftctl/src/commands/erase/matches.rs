@@ -5,13 +5,14 @@ use std::hash::BuildHasher as _;
 use std::time::Duration;
 
 use raftlog_client::{Client, Error, OperationLog, Options, Selection};
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
+use raftlog_model::attributes::{TagFilter, TagSet};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::FILTERS_MAX;
-use raftlog_proto::v1::{
-    Consumer, ConsumerFilter, ConsumerOrder, EraseResponse, ListQueuesRequest, LoggedOperation,
-};
+use raftlog_proto::v1::{Consumer, ConsumerOrder, EraseResponse, ListQueuesRequest, LoggedOperation};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::schedule::owning_subject;
+use raftlog_replicate_log::selection::OperationSelection;
 use serde::Serialize;
 
 use crate::{
@@ -139,39 +140,64 @@ async fn visit_part(
     if part.range().is_empty() {
         return Ok(());
     }
-    let selection = Selection::new()
-        .from_index(part.from)
-        .to_index(part.through)
-        .skip_expired(true);
-    let selection = part.subjects.iter().fold(selection, Selection::subject);
-    let selection = part.prefixes.iter().fold(selection, Selection::prefix);
-    let selection = match schedules {
-        SchedulesInLog::Absent => selection,
-        SchedulesInLog::Possible => part.schedule_prefixes().fold(selection, Selection::prefix),
-    };
-    let exclusion = progress_bar("counting {exclusion:40} index {pos} of {len}", part.through);
-    let mut read = log.read_selected(selection);
-    while let Some(batch) = read.next().await? {
-        for operation in &batch.operations {
-            let index = OperationIndex(operation.index);
-            if part.selects(index, &operation.subject) && !visited.selects(index, &operation.subject) {
-                visitor(operation);
+    for selection in selections(part, schedules) {
+        let exclusion = progress_bar("counting {exclusion:40} index {pos} of {len}", part.through);
+        let mut read = log.read_selected(selection);
+        while let Some(batch) = read.next().await? {
+            for operation in &batch.operations {
+                let index = OperationIndex(operation.index);
+                let tags = tags_of(operation);
+                if part.selects(index, &operation.subject, tags.tags())
+                    && !visited.selects(index, &operation.subject, tags.tags())
+                {
+                    visitor(operation);
+                }
             }
+            exclusion.set_position(read.searched_through().unwrap_or(0));
         }
-        exclusion.set_position(read.searched_through().unwrap_or(0));
+        exclusion.finish_and_clear();
     }
-    exclusion.finish_and_clear();
     Ok(())
 }
 
-/// Splits an erasure into parts that one read can find.
+/// The reads that together return at least the operations of a part, each once.
+fn selections(part: &ErasureSelection, schedules: SchedulesInLog) -> Vec<Selection> {
+    let range = Selection::new()
+        .from_index(part.from)
+        .to_index(part.through)
+        .skip_expired(true);
+    let events = part.subjects.iter().fold(range.clone(), Selection::subject);
+    let events = part.prefixes.iter().fold(events, Selection::prefix);
+    let alternatives = part.tags.iter().flat_map(TagFilter::alternatives);
+    let events = alternatives.fold(events, |events, tags| events.tags(tags.iter()));
+    let with_schedules = |selection| part.schedule_prefixes().fold(selection, Selection::prefix);
+    if schedules == SchedulesInLog::Absent || part.schedule_prefixes().next().is_none() {
+        vec![events]
+    } else if part.tags.is_some() {
+        // No read matches a setting by its tags.
+        vec![events, with_schedules(range)]
+    } else {
+        vec![with_schedules(events)]
+    }
+}
+
+/// A replicator sends only valid tags.
+fn tags_of(operation: &LoggedOperation) -> TagSet {
+    TagSet::new(&operation.tags).unwrap_or_default()
+}
+
+/// Splits an erasure into parts that stay within the limits of a read.
 fn parts(erasure: &ErasureSelection, schedules: SchedulesInLog) -> Vec<ErasureSelection> {
     let entries_max = match schedules {
         SchedulesInLog::Absent => FILTERS_MAX,
         // Each entry needs a second one for its schedules.
         SchedulesInLog::Possible => FILTERS_MAX / 2,
     };
+    if erasure.has_only_tags() {
+        return vec![erasure.clone()];
+    }
     let empty = ErasureSelection {
+        tags: erasure.tags.clone(),
         from: erasure.from,
         through: erasure.through,
         ..ErasureSelection::default()
@@ -237,7 +263,7 @@ impl ErasureMatchCounter {
 /// The operations that a consumer has not finished, whether they are pending or scheduled.
 struct ConsumerBacklog {
     consumer: String,
-    filter: ConsumerFilter,
+    selection: OperationSelection,
     /// The first unfinished index of the subjects in open queues, and that of all others.
     next_of: BTreeMap<String, u64>,
     next: u64,
@@ -246,6 +272,15 @@ struct ConsumerBacklog {
 impl ConsumerBacklog {
     async fn of(client: &Client, consumer: Consumer) -> Result<Self, CliError> {
         let settings = consumer.settings.unwrap_or_default();
+        let checked = ValidatedConsumerSettings::new(String::new()).with(&settings);
+        let selection = checked
+            .map_err(|why| {
+                CliError::failed(format!(
+                    "consumer {} has unknown settings ({why}): use a newer raftctl",
+                    consumer.name
+                ))
+            })?
+            .selection();
         let mut next = consumer.status.unwrap_or_default().position + 1;
         let mut next_of = BTreeMap::new();
         let mut request = ListQueuesRequest {
@@ -266,7 +301,7 @@ impl ConsumerBacklog {
         }
         Ok(Self {
             consumer: consumer.name,
-            filter: settings.filter.unwrap_or_default(),
+            selection,
             next_of,
             next,
         })
@@ -274,7 +309,7 @@ impl ConsumerBacklog {
 
     fn has(&self, operation: &LoggedOperation) -> bool {
         let next = self.next_of.get(&operation.subject).unwrap_or(&self.next);
-        operation.index >= *next && raftlog_consumer_model::filter::matches(&self.filter, &operation.subject)
+        operation.index >= *next && self.selection.matches_logged(operation)
     }
 }
 

@@ -31,9 +31,11 @@ impl SubjectProgressReport {
     /// `observed` has to come from a list of the consumers of this subject.
     pub(crate) fn of(observed: &ObservedConsumer, subject: &str) -> Self {
         let queue = observed.consumer.queue.clone().unwrap_or_default();
+        let settings = observed.consumer.settings.as_ref();
+        let has_tags = settings.is_some_and(|settings| settings.tags.is_some());
         Self {
             state: ConsumerSubjectProgressJson::of(&queue).state,
-            summary: summary(&queue),
+            summary: summary(&queue, has_tags),
             causes: causes::find(observed, &queue, subject),
             error: queue.error,
         }
@@ -45,13 +47,20 @@ impl SubjectProgressReport {
     }
 }
 
-fn summary(queue: &SubjectProgress) -> String {
+fn summary(queue: &SubjectProgress, has_tags: bool) -> String {
     let index = queue.index;
     let worker = (!queue.worker.is_empty()).then(|| format!("worker {}", printable(queue.worker.as_bytes())));
     let mut text = match queue.state() {
         SubjectState::Unspecified => return "The leader names no state that this version knows".to_owned(),
         SubjectState::Done => {
-            return "Nothing is left to do. Operations that were given up or erased, or came before its start or its filter, count as done too".to_owned();
+            let others = if has_tags {
+                ", and so do those that lack its tags"
+            } else {
+                ""
+            };
+            return format!(
+                "Nothing is left to do. Operations that were given up or erased, or came before its start or its filter, count as done too{others}"
+            );
         }
         _ if queue.out_of_range => format!("It has to go on at index {index}"),
         SubjectState::Leased => {

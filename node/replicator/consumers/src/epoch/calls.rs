@@ -11,6 +11,7 @@ use raftlog_consumer_model::filter;
 use raftlog_consumer_model::settings::{ValidatedConsumerSettings, check_name};
 use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_expiry_planner::{ExpiryPlanner, StartRejection};
+use raftlog_model::attributes::TagFilter;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::GROUPS_MAX;
 use raftlog_planted::plant;
@@ -22,7 +23,7 @@ use raftlog_time::MonotonicTime;
 use super::subject::SubjectProgressQuery;
 use super::views::ConsumerInfoRequestKind;
 use super::{ConsumerEpoch, PendingConsumerCallKind};
-use crate::api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId};
+use crate::api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerStartSearch};
 use crate::consumer::Consumer;
 use crate::consumer::handlers::acks::AckHandler;
 use crate::consumer::handlers::checkpoint::ConsumerCheckpointHandler;
@@ -51,8 +52,8 @@ enum ConsumerCallContinuation {
     AwaitCommit(Box<Response>),
     /// The response has a status, which may need reads first.
     AwaitView(ConsumerInfoRequestKind),
-    /// Nothing was applied, because the driver has to look up the start first.
-    LookUpStart,
+    /// Nothing was applied, because the driver has to look up the start first, with [these tags](ConsumerStartSearch::tags).
+    LookUpStart(Option<Arc<TagFilter>>),
 }
 
 /// The consumer with this name, if the caller may use it.
@@ -160,8 +161,9 @@ impl ConsumerEpoch {
                 self.respond_after_commit(id, kind, Ok(*response));
             }
             Ok(ConsumerCallContinuation::AwaitView(view)) => self.view(now, id, kind, view, call),
-            Ok(ConsumerCallContinuation::LookUpStart) => {
-                return ConsumerCallAdmission::StartNeeded(Box::new(call));
+            Ok(ConsumerCallContinuation::LookUpStart(tags)) => {
+                let call = Box::new(call);
+                return ConsumerCallAdmission::StartNeeded(ConsumerStartSearch { call, tags });
             }
             // These rejections reveal no uncommitted command, so they need not wait.
             Err(rejection @ (ConsumerRejection::Invalid(_) | ConsumerRejection::Busy(_))) => {
@@ -260,7 +262,8 @@ impl ConsumerEpoch {
                 // The search comes later, because its result must tell nothing about a subject outside the filter.
                 ConsumerQueueCommandHandler::of(consumer).check_redelivery(request)?;
                 let Some(first) = call.start.clone().transpose()? else {
-                    return Ok(ConsumerCallContinuation::LookUpStart);
+                    let tags = consumer.settings().tags.clone();
+                    return Ok(ConsumerCallContinuation::LookUpStart(tags));
                 };
                 QueuePoolHandler::of(consumer).update_allowance(context);
                 let queues =
@@ -270,7 +273,7 @@ impl ConsumerEpoch {
             Request::Reset(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 let Some(position) = position_of(call)? else {
-                    return Ok(ConsumerCallContinuation::LookUpStart);
+                    return Ok(ConsumerCallContinuation::LookUpStart(None));
                 };
                 check_not_expired(call, position, consumer.settings(), &self.expiry, context)?;
                 self.last_command = command?;
@@ -376,6 +379,9 @@ impl ConsumerEpoch {
         if settings.order != consumer.settings().order {
             return Err(ConsumerRejection::OrderMismatch(name.clone()));
         }
+        if settings.tags != consumer.settings().tags {
+            return Err(ConsumerRejection::TagsMismatch(name.clone()));
+        }
         let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         settings.filter = match &declared_filter {
             Some(declared) if request.update => {
@@ -430,7 +436,7 @@ impl ConsumerEpoch {
         let settings =
             access::authorize_declaration(caller, &ValidatedConsumerSettings::new(owner::of(caller)), given)?;
         let Some(position) = position_of(call)? else {
-            return Ok(ConsumerCallContinuation::LookUpStart);
+            return Ok(ConsumerCallContinuation::LookUpStart(None));
         };
         check_not_expired(call, position, &settings, &self.expiry, context)?;
         if self.consumers.len() >= GROUPS_MAX {

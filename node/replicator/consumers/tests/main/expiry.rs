@@ -16,7 +16,7 @@ use raftlog_replicate_log::proposal::{AppendRejection, ProposalOutcome, Proposed
 use raftlog_time::UnixMicros;
 
 use crate::pool::{park_all, pooled};
-use crate::rig::{ConsumerFixture, SECOND, defaults, filtered, outcome, starting};
+use crate::rig::{ConsumerFixture, SECOND, defaults, filtered, outcome, starting, tagged};
 
 #[derive(Default)]
 pub(crate) struct ExpiryFixtureState {
@@ -136,7 +136,7 @@ impl ConsumerFixture {
             ExpiryQuery::Counts(lists) => {
                 let count = |range: &SubjectFilteredLogRange| {
                     kept(range.from, range.to)
-                        .filter(|it| range.selection.matches(&it.subject))
+                        .filter(|it| range.selection.matches_logged(it))
                         .count() as u64
                 };
                 ExpiryQueryResult::Counts(
@@ -212,6 +212,17 @@ fn second_age_takes_unfinished_operations_and_counts_them() {
     assert_eq!(fixture.progress(), (5, 1));
     fixture.append("j/1");
     fixture.lease(10, "j/1:6");
+}
+
+#[test]
+fn operations_outside_the_tags_hold_nothing_back_and_are_not_unfinished() {
+    let log = "j/1 j/2+x j/2 j/3+y j/4+x";
+    let mut fixture = ConsumerFixture::with(log, tagged(&["x"])).expiring("j/=20s..40s");
+    fixture.finish_all_but(&["j/2"]);
+    assert_eq!(fixture.review(30), 1);
+    fixture.append("j/5 j/5+x");
+    assert_eq!(fixture.review(41), 7);
+    assert_eq!(fixture.expiry.unfinished, 2);
 }
 
 #[test]

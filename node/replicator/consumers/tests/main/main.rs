@@ -21,3 +21,4 @@ mod redelivery;
 mod rig;
 mod settings;
 mod subject;
+mod tags;

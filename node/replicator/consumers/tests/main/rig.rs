@@ -103,6 +103,14 @@ pub(crate) fn filtered(subjects: &[&str], prefixes: &[&str]) -> ConsumerSettings
     }
 }
 
+pub(crate) fn tagged(alternatives: &[&str]) -> ConsumerSettings {
+    let alternatives = alternatives.iter().map(ToString::to_string).collect();
+    ConsumerSettings {
+        tags: Some(v1::ConsumerTags { alternatives }),
+        ..defaults()
+    }
+}
+
 pub(crate) fn ack(lease: &v1::Lease, action: LeaseAction) -> v1::Acknowledgement {
     v1::Acknowledgement {
         token: lease.token.clone(),
@@ -193,15 +201,17 @@ impl ConsumerFixture {
         fixture
     }
 
-    /// Commits an operation for each word. `-` has no subject. The time of an operation is 100 times its index.
+    /// Commits an operation for each word. `-` has no subject, and each `+` begins a tag. The time of an operation is 100 times its index.
     pub(crate) fn append(&mut self, subjects: &str) {
-        for subject in subjects.split_whitespace() {
+        for word in subjects.split_whitespace() {
             let index = self.log.len() as u64 + 1;
-            let subject = subject.trim_start_matches('-');
+            let mut parts = word.trim_start_matches('-').split('+');
+            let subject = parts.next().unwrap();
             self.by_subject.entry(subject.into()).or_default().push(index);
             self.log.push(LoggedOperation {
                 index,
                 subject: subject.into(),
+                tags: parts.map(Into::into).collect(),
                 data: self.data.clone(),
                 time_micros: index * 100,
                 ..Default::default()
@@ -221,9 +231,10 @@ impl ConsumerFixture {
 
     fn is_erased(&self, operation: &LoggedOperation) -> bool {
         let index = OperationIndex(operation.index);
+        let tags = raftlog_model::attributes::TagSet::new(&operation.tags).unwrap();
         self.erasures
             .iter()
-            .any(|it| it.selects(index, &operation.subject))
+            .any(|it| it.selects(index, &operation.subject, tags.tags()))
     }
 
     fn commit(&self) -> OperationIndex {
@@ -343,8 +354,9 @@ impl ConsumerFixture {
             });
         }
         let to = read.to.unwrap_or(self.commit());
-        let indexes: Box<dyn Iterator<Item = u64>> = match &read.selection {
-            SubjectSelection::Subject(subject) => {
+        let wants_tombstones = matches!(read.purpose, ConsumerReadPurpose::Tombstones(_));
+        let indexes: Box<dyn Iterator<Item = u64>> = match &read.selection.subjects {
+            SubjectSelection::Subject(subject) if !wants_tombstones => {
                 let own = self.by_subject.get(&**subject).map_or(&[][..], Vec::as_slice);
                 Box::new(
                     own[own.partition_point(|index| *index < read.from.0)..]
@@ -352,13 +364,13 @@ impl ConsumerFixture {
                         .copied(),
                 )
             }
-            SubjectSelection::Filter(_) => Box::new(read.from.0..),
+            SubjectSelection::Subject(_) | SubjectSelection::Filter(_) => Box::new(read.from.0..),
         };
         let selected = indexes
             .take_while(|index| *index <= to.0)
             .map(|index| &self.log[usize::try_from(index).unwrap() - 1])
-            .filter(|operation| self.expiry.keeps(operation) && !self.is_erased(operation))
-            .filter(|operation| read.selection.matches(&operation.subject));
+            .filter(|operation| self.expiry.keeps(operation) && self.is_erased(operation) == wants_tombstones)
+            .filter(|operation| wants_tombstones || read.selection.matches_logged(operation));
         if let ConsumerReadPurpose::Count(_) = read.purpose {
             return Some(ConsumerReadResult::Count(selected.count() as u64));
         }
@@ -373,7 +385,8 @@ impl ConsumerFixture {
         for operation in selected {
             operations.push(operation.clone());
             bytes += weight(operation);
-            if bytes >= read.bytes_max {
+            // Each tombstone gets a page of its own.
+            if bytes >= read.bytes_max || wants_tombstones {
                 through = OperationIndex(operation.index);
                 break;
             }

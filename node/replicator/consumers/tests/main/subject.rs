@@ -17,7 +17,7 @@ fn consumers(fixture: &mut ConsumerFixture, subject: &str) -> Vec<Consumer> {
 }
 
 /// The consumers as `c Parked 2 w`: name, state, index and worker.
-fn progress(fixture: &mut ConsumerFixture, subject: &str) -> String {
+pub(crate) fn progress(fixture: &mut ConsumerFixture, subject: &str) -> String {
     let show = |consumer: Consumer| {
         let queue = consumer.queue.unwrap();
         format!(

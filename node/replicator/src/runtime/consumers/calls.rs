@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raftlog_consumer_model::calls::{ConsumerRejection, Request, Response, start_of};
-use raftlog_consumers::{ConsumerApiCall, ConsumerCallId};
+use raftlog_consumers::{
+    ConsumerApiCall, ConsumerCallId, ConsumerStartSearch, OperationSelection, SubjectSelection,
+};
 use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
 use raftlog_proto::v1::consumer_start::At;
@@ -53,9 +55,9 @@ impl ConsumerRuntime {
         let mut response = loop {
             match self.call_core(call).await? {
                 ConsumerTaskReply::Response(answer) => break answer.take()?,
-                ConsumerTaskReply::StartNeeded(returned) => {
-                    call = returned;
-                    let found = timeout(START_WAIT, self.look_up_start(&call, before_start)).await;
+                ConsumerTaskReply::StartNeeded(search) => {
+                    let found = timeout(START_WAIT, self.look_up_start(&search, before_start)).await;
+                    call = search.call;
                     call.start = Some(found.unwrap_or(Err(START_LOOKUP_FAILED)));
                 }
             }
@@ -159,11 +161,16 @@ impl ConsumerRuntime {
     /// redelivery starts at its subject's first operation from its index on.
     async fn look_up_start(
         &self,
-        call: &ConsumerApiCall,
+        ConsumerStartSearch { call, tags }: &ConsumerStartSearch,
         before_start: Option<OperationIndex>,
     ) -> Result<OperationIndex, ConsumerRejection> {
         if let Request::Redeliver(request) = &call.request {
-            return self.first_redelivered(request, call.commit).await;
+            let selection = OperationSelection {
+                subjects: SubjectSelection::Subject(request.subject.as_str().into()),
+                tags: tags.clone(),
+            };
+            let from = OperationIndex(request.from_index);
+            return self.first_redelivered(&selection, from, call.commit).await;
         }
         let time = match start_of(&call.request) {
             Some(At::TimeMicros(time)) => Some(UnixMicros(time)),
@@ -190,15 +197,11 @@ impl ConsumerRuntime {
 
     async fn first_redelivered(
         &self,
-        request: &v1::RedeliverRequest,
+        selection: &OperationSelection,
+        from: OperationIndex,
         commit: OperationIndex,
     ) -> Result<OperationIndex, ConsumerRejection> {
-        let from = OperationIndex(request.from_index);
-        match self
-            .history
-            .first_of_subject(&request.subject, from, commit)
-            .await
-        {
+        match self.history.first_selected(selection, from, commit).await {
             Ok(first) => first.ok_or(ConsumerRejection::NothingToRedeliver(from)),
             Err(LogQueryError::Gone { first }) => Err(ConsumerRejection::NotRetained(first)),
             Err(LogQueryError::Damaged) => Err(START_DAMAGED),

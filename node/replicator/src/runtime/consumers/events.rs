@@ -3,7 +3,7 @@
 //! A client may go away at any moment. The types here clean up when they are dropped, so that no lease stays with such a client.
 
 use raftlog_consumer_model::calls::{ConsumerRejection, Response};
-use raftlog_consumers::{ConsumerApiCall, ConsumerCallId};
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerStartSearch};
 use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
 use raftlog_replicate_log::proposal::ProposalAnswer;
 use raftlog_replicate_log::{ConsumersControl, ReplicatorProgress};
@@ -63,7 +63,7 @@ pub(super) struct ConsumerCallResponder {
 pub(super) enum ConsumerTaskReply {
     Response(Box<ConsumerResponseLeaseGuard>),
     /// The core has returned the call, because it needs [`ConsumerApiCall::start`].
-    StartNeeded(Box<ConsumerApiCall>),
+    StartNeeded(ConsumerStartSearch),
 }
 
 /// A response on its way from the task to its call. If it is dropped before it is taken, its leases are released.
@@ -91,9 +91,9 @@ impl ConsumerCallResponder {
         let _ = self.reply.send(ConsumerTaskReply::Response(Box::new(answer)));
     }
 
-    pub(super) fn request_start(self, call: Box<ConsumerApiCall>) {
+    pub(super) fn request_start(self, search: ConsumerStartSearch) {
         // If the client has gone, nothing is left to do, because the core has changed nothing.
-        let _ = self.reply.send(ConsumerTaskReply::StartNeeded(call));
+        let _ = self.reply.send(ConsumerTaskReply::StartNeeded(search));
     }
 }
 

@@ -48,7 +48,7 @@ impl ConsumerHistoryReader {
     ) -> Result<ExpiryQueryResult, LogQueryError> {
         match query {
             ExpiryQuery::LatestRecord(to) => {
-                let selection = SubjectSelection::Subject(EXPIRE_SUBJECT.into());
+                let selection = SubjectSelection::Subject(EXPIRE_SUBJECT.into()).into();
                 let range = self
                     .own_part(SubjectFilteredLogRange {
                         selection,
@@ -72,7 +72,7 @@ impl ConsumerHistoryReader {
                     prefixes: vec![prefix.clone()],
                 };
                 let range = SubjectFilteredLogRange {
-                    selection: SubjectSelection::Filter(Arc::new(filter)),
+                    selection: SubjectSelection::Filter(Arc::new(filter)).into(),
                     from: after.saturating_add(1),
                     to: through,
                 };

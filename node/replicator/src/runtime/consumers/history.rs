@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use raftlog_consumers::{
-    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection, weight,
+    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, OperationSelection, SubjectSelection,
+    weight,
 };
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::history_answer::Outcome;
@@ -19,7 +20,7 @@ use raftlog_reads::committed::LogReadError;
 use raftlog_reads::reader::{OperationReader, ReadCursor, ReadCursorSink, to_logged_operation};
 use raftlog_reads::subjects::OperationFilter;
 use raftlog_replicate_log::LogOperation;
-use raftlog_replicate_log::erasure::ERASE_SUBJECT;
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_replicate_log::history_requests::{
     FilteredLogCountRequest, FilteredLogCountResponse, FilteredLogReadRequest, FilteredLogReadResponse,
     HistoryRpc, LogIndexForTimeRequest, LogIndexForTimeResponse, SubjectFilteredLogRange,
@@ -84,7 +85,7 @@ impl From<LogReadError> for LogQueryError {
 
 /// Collects the selected operations for one result. A tombstone is done, so it is never selected.
 struct ConsumerFilterCursorSink<'a> {
-    selection: &'a SubjectSelection,
+    selection: &'a OperationSelection,
     operations: Vec<LoggedOperation>,
     bytes_left: usize,
 }
@@ -99,7 +100,7 @@ impl ReadCursorSink for ConsumerFilterCursorSink<'_> {
     }
 
     fn push(&mut self, operation: LogOperation) {
-        if !operation.is_erased && self.selection.matches(operation.subject()) {
+        if !operation.is_erased && self.selection.matches(operation.subject(), operation.tags()) {
             let mut operation = to_logged_operation(operation);
             // A copy, because the data are a slice of a whole message or block.
             operation.data = Bytes::copy_from_slice(&operation.data);
@@ -168,6 +169,7 @@ impl ConsumerHistoryReader {
                 .count_without_tombstones(range)
                 .await
                 .map(ConsumerReadResult::Count),
+            ConsumerReadPurpose::Tombstones(erasure) => self.tombstones(&erasure, range).await,
             ConsumerReadPurpose::Scan
             | ConsumerReadPurpose::Refill(_)
             | ConsumerReadPurpose::RefillAll
@@ -196,6 +198,19 @@ impl ConsumerHistoryReader {
         })
     }
 
+    /// No member of a cluster that erases has a cap, so this log alone is searched.
+    async fn tombstones(
+        &self,
+        erasure: &ErasureSelection,
+        range: SubjectFilteredLogRange,
+    ) -> Result<ConsumerReadResult, LogQueryError> {
+        self.wait_for_commit(range.to).await?;
+        let _slot = self.reads.acquire().await;
+        let (tombstones, through) = self.reader.tombstones_of(erasure, range.from..=range.to).await?;
+        let operations = tombstones.into_iter().map(to_logged_operation).collect();
+        Ok(ConsumerReadResult::Operations { operations, through })
+    }
+
     /// On a full disk, the end of the range may arrive only after consumers have finished its start, so that it can expire.
     /// A replicator that only lags waits for the whole range, whose end may erase or expire its start.
     async fn read_committed_part(
@@ -222,7 +237,7 @@ impl ConsumerHistoryReader {
         if !self.handle.may_lack_erasure() {
             return false;
         }
-        let selection = SubjectSelection::Subject(ERASE_SUBJECT.into());
+        let selection = SubjectSelection::Subject(ERASE_SUBJECT.into()).into();
         let mut request = FilteredLogReadRequest {
             range: SubjectFilteredLogRange { selection, from, to },
             bytes_max: WEIGHT_MIN,
@@ -260,10 +275,10 @@ impl ConsumerHistoryReader {
         Ok(response.last_before + 1)
     }
 
-    /// The first operation of a subject in this committed range that is no tombstone.
-    pub(super) async fn first_of_subject(
+    /// The first selected operation in this committed range that is no tombstone.
+    pub(super) async fn first_selected(
         &self,
-        subject: &str,
+        selection: &OperationSelection,
         mut from: OperationIndex,
         to: OperationIndex,
     ) -> Result<Option<OperationIndex>, LogQueryError> {
@@ -271,7 +286,7 @@ impl ConsumerHistoryReader {
             // On a full disk, the end of the range may not arrive.
             let arrived = *self.commits().borrow();
             let range = SubjectFilteredLogRange {
-                selection: SubjectSelection::Subject(subject.into()),
+                selection: selection.clone(),
                 from,
                 to: arrived.clamp(from, to),
             };
@@ -507,7 +522,7 @@ impl ConsumerHistoryReader {
         })
     }
 
-    /// Counts the selected operations in the beginning of the range. The index has no operations without a subject. If the selection
+    /// Counts the selected operations in the beginning of the range. The index has no operations without subject and tags. If the selection
     /// includes those, the index counts the operations that are not selected, and they are subtracted.
     pub(super) async fn count_matches(
         &self,
@@ -516,7 +531,7 @@ impl ConsumerHistoryReader {
         let _slot = self.counts.acquire().await;
         let filter = filter_of(&range.selection)?;
         let counts_unselected = filter.is_none();
-        let filter = match (filter, &range.selection) {
+        let filter = match (filter, &range.selection.subjects) {
             (Some(filter), _) => Some(filter),
             // The selection is the operations without a subject, so all that have one are unselected.
             (None, SubjectSelection::Subject(_)) => None,
@@ -537,14 +552,19 @@ impl ConsumerHistoryReader {
     }
 }
 
-/// The filter for the subject index. It is `None` if operations without a subject are selected, so that the whole log has to be read.
-pub(super) fn filter_of(selection: &SubjectSelection) -> Result<Option<OperationFilter>, LogQueryError> {
-    let filter = match selection {
+/// The filter for the subject index. It is `None` if operations without subject and tags are selected, so that the whole log has to be
+/// read.
+pub(super) fn filter_of(selection: &OperationSelection) -> Result<Option<OperationFilter>, LogQueryError> {
+    let tags = selection.tags.as_deref().cloned();
+    let filter = match &selection.subjects {
         SubjectSelection::Filter(filter) => {
             OperationFilter::with_named_schedules_only(&filter.subjects, &filter.prefixes)
         }
-        SubjectSelection::Subject(subject) if subject.is_empty() => Ok(None),
+        SubjectSelection::Subject(subject) if subject.is_empty() => {
+            return Ok(tags.map(OperationFilter::tagged_without_subject));
+        }
         SubjectSelection::Subject(subject) => OperationFilter::new(&[subject.to_string()], &[]),
     };
-    filter.map_err(|_| LogQueryError::Failed)
+    let filter = filter.map_err(|_| LogQueryError::Failed)?;
+    Ok(OperationFilter::tagged(filter, tags))
 }

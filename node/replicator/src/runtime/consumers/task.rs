@@ -148,7 +148,7 @@ impl ConsumerTask {
             ConsumerTaskEvent::Call(id, call, caller, _slot) => match self.core.call(clock::now(), id, *call)
             {
                 ConsumerCallAdmission::Accepted => _ = self.responders.insert(id, caller),
-                ConsumerCallAdmission::StartNeeded(call) => caller.request_start(call),
+                ConsumerCallAdmission::StartNeeded(search) => caller.request_start(search),
             },
             ConsumerTaskEvent::Release(request) => {
                 // The call has no responder, so its response is discarded. An acknowledgement needs no commit index.

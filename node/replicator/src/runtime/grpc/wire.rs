@@ -85,6 +85,7 @@ pub(in crate::runtime) fn consumer_rejected(
         }
         ConsumerRejection::NoSuchConsumer(_) => Code::NotFound,
         ConsumerRejection::OrderMismatch(_)
+        | ConsumerRejection::TagsMismatch(_)
         | ConsumerRejection::FilterMismatch(_)
         | ConsumerRejection::TooManyConsumers(..)
         | ConsumerRejection::LongerDelay(_)

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use raftlog_consumer_model::calls::start_of;
 use raftlog_core::NodeRole;
+use raftlog_model::feature::FeatureLevelBlocker;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::consumer_start::At;
@@ -18,7 +19,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 
 use super::kind::ConsumerRpcCategory;
-use super::{ConsumerRouter, encoded, errors, identity};
+use super::{ConsumerRouter, encoded, errors, identity, tags};
 use crate::grpc::origin::RequestCallerInfo;
 
 /// A leader serves consumers only a moment after its election, and after its replicator has connected. A call is repeated for this long.
@@ -73,6 +74,12 @@ impl ConsumerRouter {
         let guard = &self.node.guard;
         let commit = self.commit_index(ConsumerRpcCategory::of(request)).await?;
         let published = self.node.core.published();
+        let is_rising = published.lacks_served_level
+            || published.feature_level_blocker == Some(FeatureLevelBlocker::Raising);
+        match tags::check_level(request, published.feature_level) {
+            Err(_) if is_rising => return Err(errors::no_leader("the feature level is rising: try again")),
+            checked => checked?,
+        }
         let before_start = self.before_start(request).await;
         let channel = self.upstream.for_consumers().await;
         let channel = channel.map_err(errors::no_replicator)?;

@@ -115,11 +115,10 @@ pub(super) fn elements(request: &Request) -> usize {
         Request::Retry(request) => request.subjects.len(),
         Request::Pull(request) => request.filter.as_ref().map_or(0, entries),
         Request::Declare(request) => {
-            let filter = request
-                .settings
-                .as_ref()
-                .and_then(|settings| settings.filter.as_ref());
-            filter.map_or(0, entries)
+            let settings = request.settings.as_ref();
+            let filter = settings.and_then(|settings| settings.filter.as_ref());
+            let tags = settings.and_then(|settings| settings.tags.as_ref());
+            filter.map_or(0, entries) + tags.map_or(0, |tags| tags.alternatives.len())
         }
         _ => 0,
     }

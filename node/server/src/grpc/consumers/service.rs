@@ -15,7 +15,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::codegen::{BoxFuture, Service};
 use tonic::metadata::{AsciiMetadataValue, GRPC_CONTENT_TYPE};
 
-use super::{ConsumerRouter, methods};
+use super::{ConsumerRouter, methods, tags};
 use crate::grpc::intake::GrpcMessageReader;
 use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::{callers, fast_path};
@@ -55,7 +55,9 @@ async fn serve(consumers: &ConsumerRouter, mut request: Request<Body>) -> Result
         let own = consumers.node.core.published().member_id;
         let origin = RequestCallerInfo::of(&tonic::Request::from_http(request.map(drop)), own)?;
         let message = messages.read_unary(&consumers.limits.arriving_call_bytes).await?;
-        Ok::<_, Status>((methods::decode(method, message)?, origin))
+        let request = methods::decode(method, message)?;
+        tags::check_guard(&request)?;
+        Ok::<_, Status>((request, origin))
     };
     let (request, origin) = reading
         .await

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::{self, consumers_client::ConsumersClient};
 use raftlog_proto::{MESSAGE_BYTES_MAX, reason};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::milliseconds;
 use crate::client::{
@@ -23,6 +23,7 @@ const WAIT_MAX: Duration = Duration::from_mins(1);
 /// A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay of a call does not grow.
 const PROMPT_DELAY: Duration = Duration::from_millis(50);
 const PROMPT_RETRIES_MAX: u32 = 60;
+const NAME_BYTES_MAX: usize = 128;
 
 /// A call of the service `Consumers` that has failed.
 #[derive(Debug)]
@@ -55,7 +56,8 @@ impl Client {
         client
     }
 
-    /// Creates a consumer, or changes its settings. It is rejected with `CONSUMER_DIFFERS` if the consumer has another order or filter.
+    /// Creates a consumer, or changes its settings. It is rejected with `CONSUMER_DIFFERS` if the consumer has another order or filter,
+    /// or other tags, and with `FEATURE_UNAVAILABLE` if it has tags and the cluster does not support them.
     pub async fn declare_consumer(
         &self,
         request: v1::DeclareConsumerRequest,
@@ -65,11 +67,24 @@ impl Client {
 
     pub(super) async fn try_declare(
         &self,
-        request: v1::DeclareConsumerRequest,
+        mut request: v1::DeclareConsumerRequest,
     ) -> Result<v1::DeclareConsumerResponse, ConsumerCallError> {
+        let tags = request.settings.as_ref().and_then(|it| it.tags.as_ref());
+        if tags.is_some_and(|tags| !tags.alternatives.is_empty()) && request.guarded_name.is_empty() {
+            // A server that would drop the tags finds no name.
+            request.guarded_name = std::mem::take(&mut request.name);
+        }
+        let is_guarded = request.name.is_empty() && is_consumer_name(&request.guarded_name);
         let call = self.consumers_call("declare the consumer", RpcMutationTarget::Consumer);
         let answer = self.attempt_consumers(call, request, |mut service, request| async move {
-            service.declare_consumer(request).await
+            let answer = service.declare_consumer(request).await;
+            answer.map_err(|status| {
+                if is_guarded {
+                    explain_missed_name(status)
+                } else {
+                    status
+                }
+            })
         });
         answer.await
     }
@@ -374,6 +389,24 @@ impl Client {
             });
         }
     }
+}
+
+fn is_consumer_name(name: &str) -> bool {
+    let is_letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    name.len() <= NAME_BYTES_MAX
+        && name.starts_with(is_letter)
+        && name
+            .chars()
+            .all(|letter| is_letter(letter) || "._-".contains(letter))
+}
+
+/// A server that rejects a valid name in `guarded_name` has not seen it, and so does not know tags.
+fn explain_missed_name(status: Status) -> Status {
+    if reason_of(&status) != reason::INVALID_REQUEST || !status.message().contains("the name of a consumer") {
+        return status;
+    }
+    let message = "the server is too old for a consumer with tags: upgrade all members, and run 'raftctl feature-level raise'";
+    raftlog_proto::error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 
 fn as_outage(denial: &Status) -> Status {

@@ -109,7 +109,13 @@ fn count(number: usize) -> u32 {
 fn weight(operation: &v1::LoggedOperation) -> usize {
     let headers = operation.headers.iter();
     let headers: usize = headers.map(|(name, value)| name.len() + value.len()).sum();
-    OPERATION_BYTES + operation.data.len() + operation.subject.len() + operation.submitter.len() + headers
+    let tags: usize = operation.tags.iter().map(String::len).sum();
+    OPERATION_BYTES
+        + tags
+        + operation.data.len()
+        + operation.subject.len()
+        + operation.submitter.len()
+        + headers
 }
 
 impl ConsumerLeasePuller {

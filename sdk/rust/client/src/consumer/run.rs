@@ -57,6 +57,9 @@ impl Client {
         H: Fn(Lease) -> F + Send + Sync + 'static,
         F: Future<Output = Outcome> + Send,
     {
+        if let Some(invalid) = worker.invalid.take() {
+            return Err(invalid);
+        }
         worker.declaration.worker = new_worker_name();
         let mut stop = pin!(async { drop(stop.await) });
         let declare = || async {

@@ -6,6 +6,8 @@ use raftlog_proto::v1::{self, consumer_start::At};
 use tokio::sync::watch;
 
 use super::milliseconds;
+use crate::error::Error;
+use crate::filter::Filter;
 
 /// Maximum number of leases in a pull, and of operations in a lease.
 const COUNT_MAX: usize = 1_024;
@@ -73,6 +75,8 @@ impl From<usize> for Concurrency {
 #[must_use]
 pub struct Worker {
     pub(super) declaration: v1::DeclareConsumerRequest,
+    /// Why a setting could not be put into the declaration. The worker then does not start.
+    pub(super) invalid: Option<Error>,
     pub(super) concurrency: Concurrency,
     pub(super) lease_operations: Option<usize>,
     pub(super) stop_timeout: Duration,
@@ -96,6 +100,7 @@ impl Worker {
     pub fn with_declaration(declaration: v1::DeclareConsumerRequest) -> Self {
         Self {
             declaration,
+            invalid: None,
             concurrency: Concurrency::new(16),
             lease_operations: None,
             stop_timeout: Duration::from_secs(10),
@@ -123,6 +128,16 @@ impl Worker {
     /// Asks for all operations. Together with [`Worker::update`], it removes the subjects and prefixes of an existing consumer.
     pub fn all_subjects(mut self) -> Self {
         self.settings().filter = Some(v1::ConsumerFilter::default());
+        self
+    }
+
+    /// Of the operations in the filter, takes only those that have all of these tags. Each further call adds an alternative. A consumer's
+    /// tags cannot be changed later, and a worker without this call gets what they select.
+    pub fn tags(mut self, tags: impl IntoIterator<Item: AsRef<str>>) -> Self {
+        let filter = Filter::new().tags(tags);
+        self.invalid = self.invalid.or(filter.check().err());
+        let own = self.settings().tags.get_or_insert_default();
+        own.alternatives.extend(filter.tags);
         self
     }
 

@@ -7,6 +7,7 @@ mod handover;
 mod limits;
 mod retention;
 mod steering;
+mod tags;
 mod unset_fields;
 pub(crate) mod workers;
 

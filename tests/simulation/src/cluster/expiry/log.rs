@@ -44,7 +44,7 @@ impl SimKeptLog<'_> {
 
     pub(super) fn read(&self, read: &ConsumerReadRequest) -> Option<ConsumerReadResult> {
         let to = Some(read.to.unwrap_or(self.commit)).filter(|to| *to <= self.commit)?;
-        let mut matches = self.matches(&read.selection, read.from, to);
+        let mut matches = self.matches(&read.selection.subjects, read.from, to);
         if let ConsumerReadPurpose::Count(_) = read.purpose {
             return Some(ConsumerReadResult::Count(matches.count() as u64));
         }
@@ -149,7 +149,8 @@ impl SimKeptLog<'_> {
             }
             ExpiryQuery::Counts(lists) => {
                 let count = |range: &SubjectFilteredLogRange| {
-                    self.matches(&range.selection, range.from, range.to).count() as u64
+                    self.matches(&range.selection.subjects, range.from, range.to)
+                        .count() as u64
                 };
                 ExpiryQueryResult::Counts(
                     lists

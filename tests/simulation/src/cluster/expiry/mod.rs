@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_core::{ExpiryPolicy, NodeInput, ReplicatorStreamEvent};
+use raftlog_model::attributes::Tags;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRules};
@@ -170,7 +171,7 @@ impl SimCluster {
                 || checker
                     .consumers
                     .values()
-                    .any(|stored| stored.is_pending(*index, subject))
+                    .any(|stored| stored.is_pending(*index, subject, Tags::default()))
         };
         let index = OperationIndex(1)
             .through(self.invariants.operations())

@@ -1,5 +1,6 @@
 //! The reads of a consumer that are in progress, and when the next may begin.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use raftlog_time::MonotonicTime;
 use crate::consumer::budget::READ_BYTES_MAX;
 use crate::effect::ConsumerEffect;
 use crate::read::{
-    ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
+    ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, OperationSelection,
+    SubjectSelection,
 };
 use crate::{AT_ONCE, ConsumerContext};
 
@@ -99,7 +101,7 @@ impl ConsumerReadState {
     pub(crate) fn request(
         &self,
         purpose: ConsumerReadPurpose,
-        selection: SubjectSelection,
+        selection: OperationSelection,
         from: OperationIndex,
         to: Option<OperationIndex>,
         bytes_max: usize,
@@ -253,16 +255,21 @@ impl ConsumerReadState {
         self.single_refills_left = if was_useful { 0 } else { SINGLE_REFILLS };
     }
 
-    /// Begins a read of the `$erase` operations from this index on, unless one is in progress.
-    pub(crate) fn begin_erasures(&mut self, from: OperationIndex, context: &mut ConsumerContext) {
+    /// Begins a read of `$erase` operations, or of the tombstones of one, unless such a read is in progress.
+    pub(crate) fn begin_erasures(
+        &mut self,
+        purpose: ConsumerReadPurpose,
+        range: RangeInclusive<OperationIndex>,
+        context: &mut ConsumerContext,
+    ) {
         if !self.is_reading_erasures {
             self.is_reading_erasures = true;
-            let selection = SubjectSelection::Subject(ERASE_SUBJECT.into());
+            let selection = SubjectSelection::Subject(ERASE_SUBJECT.into()).into();
             let read = self.request(
-                ConsumerReadPurpose::Erasures,
+                purpose,
                 selection,
-                from,
-                Some(context.last_erasure),
+                *range.start(),
+                Some(*range.end()),
                 READ_BYTES_MAX,
             );
             context.effects.push(ConsumerEffect::Read(read));

@@ -70,7 +70,9 @@ impl<'a> SubjectProgressView<'a> {
         if from > commit {
             return SubjectProgressQueryStep::Ended(progress(SubjectState::Done, OperationIndex(0)));
         }
-        let selection = SubjectSelection::Subject(Arc::clone(subject));
+        let selection = self
+            .settings
+            .selection_among(SubjectSelection::Subject(Arc::clone(subject)));
         SubjectProgressQueryStep::NeedsRead(self.reads.request(
             ConsumerReadPurpose::Subject(call),
             selection,

@@ -108,8 +108,8 @@ impl<'a> UnfinishedOperationsView<'a> {
         let position = self.backlog.position();
         let shared = filter::within(&self.settings.filter, prefix)
             .map(|shared| SubjectSelection::Filter(Arc::new(shared)));
-        let unpassed = shared.clone().map(|selection| SubjectFilteredLogRange {
-            selection,
+        let unpassed = shared.clone().map(|subjects| SubjectFilteredLogRange {
+            selection: self.settings.selection_among(subjects),
             from: position.max(after) + 1,
             to: through,
         });
@@ -124,12 +124,12 @@ impl<'a> UnfinishedOperationsView<'a> {
             .filter(move |(_, next)| *next <= through)
             .chain(dormant);
         let queued = queues.filter_map(move |(subject, next)| {
-            let selection = match self.settings.order {
+            let subjects = match self.settings.order {
                 DeliveryOrder::Subject => SubjectSelection::Subject(subject.into()),
                 DeliveryOrder::Log => shared.clone()?,
             };
             Some(SubjectFilteredLogRange {
-                selection,
+                selection: self.settings.selection_among(subjects),
                 from: next.max(after + 1),
                 to: through.min(position),
             })
