@@ -6616,6 +6616,23 @@ spec:
                 maxItems: 64
                 type: array
                 x-kubernetes-list-type: atomic
+              tags:
+                description: |-
+                  Of the operations in the filter, only those are delivered that have all tags of one of these lists: `[[a, b], [c]]` means both a and
+                  b, or c. It cannot change. Without this field, an existing consumer keeps the tags that it has.
+                items:
+                  items:
+                    maxLength: 128
+                    minLength: 1
+                    pattern: ^[^,\x00-\x1f\x7f-\x9f]+$
+                    type: string
+                  maxItems: 32
+                  minItems: 1
+                  type: array
+                  x-kubernetes-list-type: atomic
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: atomic
               tolerations:
                 description: Taints that pods tolerate. A pod leaves a failed Kubernetes
                   node after five seconds, unless a toleration names that taint.
@@ -6682,6 +6699,11 @@ spec:
                 as the proxy would see that Secret: use http.url'
               rule: '!has(self.env) || !has(self.http.urlSecretName) || self.env.all(variable,
                 variable.name != ''REPLICATOR_HTTP_PROXY'')'
+            - message: 'tags cannot change, as the consumer''s position depends on
+                them: create another RaftConsumer'
+              rule: 'has(self.tags) && has(oldSelf.tags) ? self.tags == oldSelf.tags
+                : (!has(self.tags) || self.tags.size() == 0) && (!has(oldSelf.tags)
+                || oldSelf.tags.size() == 0)'
             - message: 'start, startIndex and startTime cannot change, as they apply
                 only when the consumer is created: undo the change, and reset the
                 consumer to move it'

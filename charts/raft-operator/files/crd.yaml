@@ -5885,6 +5885,23 @@ spec:
                 maxItems: 64
                 type: array
                 x-kubernetes-list-type: atomic
+              tags:
+                description: |-
+                  Of the operations in the filter, only those are delivered that have all tags of one of these lists: `[[a, b], [c]]` means both a and
+                  b, or c. It cannot change. Without this field, an existing consumer keeps the tags that it has.
+                items:
+                  items:
+                    maxLength: 128
+                    minLength: 1
+                    pattern: ^[^,\x00-\x1f\x7f-\x9f]+$
+                    type: string
+                  maxItems: 32
+                  minItems: 1
+                  type: array
+                  x-kubernetes-list-type: atomic
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: atomic
               tolerations:
                 description: >-
                   Taints that pods tolerate. A pod leaves a failed Kubernetes node after five
@@ -5945,6 +5962,8 @@ spec:
               rule: "[has(self.start), has(self.startIndex), has(self.startTime)].filter(given, given).size() <= 1"
             - message: "env may not have REPLICATOR_HTTP_PROXY together with http.urlSecretName, as the proxy would see that Secret: use http.url"
               rule: "!has(self.env) || !has(self.http.urlSecretName) || self.env.all(variable, variable.name != 'REPLICATOR_HTTP_PROXY')"
+            - message: "tags cannot change, as the consumer's position depends on them: create another RaftConsumer"
+              rule: "has(self.tags) && has(oldSelf.tags) ? self.tags == oldSelf.tags : (!has(self.tags) || self.tags.size() == 0) && (!has(oldSelf.tags) || oldSelf.tags.size() == 0)"
             - message: "start, startIndex and startTime cannot change, as they apply only when the consumer is created: undo the change, and reset the consumer to move it"
               rule: "(has(self.start) && self.start == 'First') == (has(oldSelf.start) && oldSelf.start == 'First') && (has(self.startIndex) ? self.startIndex : 0) == (has(oldSelf.startIndex) ? oldSelf.startIndex : 0) && has(self.startTime) == has(oldSelf.startTime) && (!has(self.startTime) || self.startTime == oldSelf.startTime)"
           status:

@@ -54,6 +54,9 @@ use super::{bounds, pod_rules};
     validation = Rule::new(pod_rules::URL_STAYS_SECRET).message(
         "env may not have REPLICATOR_HTTP_PROXY together with http.urlSecretName, as the proxy would see that Secret: use http.url"
     ),
+    validation = Rule::new(TAGS_ARE_IMMUTABLE).message(
+        "tags cannot change, as the consumer's position depends on them: create another RaftConsumer"
+    ),
     validation = Rule::new(START_IS_IMMUTABLE).message(
         "start, startIndex and startTime cannot change, as they apply only when the consumer is created: undo the change, and reset the \
          consumer to move it"
@@ -86,6 +89,15 @@ pub struct RaftConsumerSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 256), regex(pattern = SUBJECT)))]
     pub prefixes: Vec<String>,
+
+    /// Of the operations in the filter, only those are delivered that have all tags of one of these lists: `[[a, b], [c]]` means both a and
+    /// b, or c. It cannot change. Without this field, an existing consumer keeps the tags that it has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 64),
+        inner(length(min = 1, max = 32), inner(length(min = 1, max = 128), regex(pattern = TAG)))
+    )]
+    pub tags: Vec<Vec<String>>,
 
     /// With Subject, each subject is a queue. With Log, all operations are one queue. It cannot change.
     #[serde(default)]
@@ -214,6 +226,10 @@ pub struct RaftConsumerSpec {
 
 const IMMUTABLE: &str = "self == oldSelf";
 
+/// A rule on the field itself would let it be added and removed. An empty list equals none.
+const TAGS_ARE_IMMUTABLE: &str = "has(self.tags) && has(oldSelf.tags) ? self.tags == oldSelf.tags : \
+                                  (!has(self.tags) || self.tags.size() == 0) && (!has(oldSelf.tags) || oldSelf.tags.size() == 0)";
+
 /// An omitted start equals New.
 const START_IS_IMMUTABLE: &str = "(has(self.start) && self.start == 'First') == (has(oldSelf.start) && oldSelf.start == 'First') && \
                            (has(self.startIndex) ? self.startIndex : 0) == (has(oldSelf.startIndex) ? oldSelf.startIndex : 0) && \
@@ -225,6 +241,9 @@ const DELAY: &str = "self.matches('^([0-9]{1,8}(ms|s|m)|[0-9]{1,4}h)$') ? durati
 
 /// A subject has no control characters.
 const SUBJECT: &str = r"^[^\x00-\x1f\x7f]+$";
+
+/// A tag has no control characters, and no comma, which would make two tags of it in `--tags`.
+const TAG: &str = r"^[^,\x00-\x1f\x7f-\x9f]+$";
 
 fn service_account_name() -> String {
     "default".into()

@@ -100,7 +100,7 @@ fn pod_settings_that_give_privileges_or_secrets_are_refused() {
 }
 
 #[test]
-fn cluster_account_order_and_start_cannot_change() {
+fn cluster_account_order_tags_and_start_cannot_change() {
     let validator = CrdValidator::of::<RaftConsumer>();
     let time = "{startTime: '2026-01-31T12:00:00Z'}";
     for (before, after, part) in [
@@ -119,6 +119,10 @@ fn cluster_account_order_and_start_cannot_change() {
             "serviceAccountName cannot change",
         ),
         ("{}", "{order: Log}", "order cannot change"),
+        ("{tags: [[a, b], [c]]}", "{tags: [[a, b], [c]], replicas: 0}", ""),
+        ("{tags: [[a, b]]}", "{tags: [[a], [b]]}", "tags cannot change"),
+        ("{}", "{tags: [[a]]}", "tags cannot change"),
+        ("{tags: [[a]]}", "{}", "tags cannot change"),
         ("{}", "{start: First}", "reset the consumer"),
         ("{startIndex: 1}", "{startIndex: 2}", "reset the consumer"),
         ("{startIndex: 1}", "{}", "reset the consumer"),

@@ -271,7 +271,7 @@ fn url(consumer: &RaftConsumer) -> Value {
 /// The arguments of `raftctl deliver`. They give every setting of the consumer that the spec can have, because the cluster would keep the
 /// earlier value of an omitted one.
 ///
-/// The delay, the limits and the attempt timeout are exceptions: without these fields, the consumer keeps the settings that it has.
+/// The tags, the delay, the limits and the attempt timeout are exceptions: without these fields, the consumer keeps the settings that it has.
 fn arguments(consumer: &RaftConsumer) -> Vec<String> {
     let spec = &consumer.spec;
     let http = &consumer.spec.http;
@@ -291,6 +291,10 @@ fn arguments(consumer: &RaftConsumer) -> Vec<String> {
         .prefixes
         .iter()
         .map(|prefix| ("prefix", Some(escape_variables(prefix))));
+    let tags = spec
+        .tags
+        .iter()
+        .map(|alternative| ("tags", Some(escape_variables(&alternative.join(",")))));
     let order = match spec.order {
         ConsumerOrderSpec::Subject => "subject",
         ConsumerOrderSpec::Log => "log",
@@ -315,7 +319,7 @@ fn arguments(consumer: &RaftConsumer) -> Vec<String> {
     ];
     let requests = request_flags(&http.requests());
     arguments.extend(to_arguments(
-        subjects.chain(prefixes).chain(others).chain(requests),
+        subjects.chain(prefixes).chain(tags).chain(others).chain(requests),
     ));
     let down_statuses = http.down_statuses.iter();
     arguments.extend(down_statuses.map(|status| format!("--http-down-status={status}")));
@@ -385,6 +389,10 @@ pub(crate) mod tests {
             (
                 "{start: First, http: {downStatuses: [410, 302]}}",
                 format!("--all-subjects --order=subject --start=first {defaults} --http-down-status=410 --http-down-status=302"),
+            ),
+            (
+                "{tags: [[a, '$(B)'], [-c]], start: First}",
+                format!("--all-subjects --tags=a,$$(B) --tags=-c --order=subject --start=first {defaults}"),
             ),
             ("{startIndex: 7}", format!("--all-subjects --order=subject --start=7 {defaults}")),
             ("{startIndex: 7, delay: 7d}", format!("--all-subjects --order=subject --start=7 --delay=7d {defaults}")),
