@@ -43,7 +43,7 @@ pub(super) fn with_key(append: Proposal, key: u64, content: u64) -> Proposal {
     }
 }
 
-fn failed(subject: &str, index: u64) -> ProposalRejection {
+pub(super) fn failed(subject: &str, index: u64) -> ProposalRejection {
     ProposalRejection::ConditionFailed {
         subject: subject.to_owned(),
         index: OperationIndex(index),
@@ -51,7 +51,7 @@ fn failed(subject: &str, index: u64) -> ProposalRejection {
 }
 
 impl RaftTestCluster {
-    fn with_leader(change: impl Fn(&mut RaftConfig)) -> (Self, u64) {
+    pub(super) fn with_leader(change: impl Fn(&mut RaftConfig)) -> (Self, u64) {
         let mut cluster = Self::with(3, change).with_replicators();
         for raft in cluster.members.values_mut() {
             raft.set_wall_clock(MonotonicTime(0), UnixMicros(1 << 50));

@@ -9,6 +9,7 @@ mod consensus;
 mod execution_mark;
 mod feature_gate;
 mod feature_level;
+mod filter_conditions;
 mod proposals;
 mod schedules;
 mod sessions;

@@ -2,6 +2,7 @@
 
 mod answers;
 mod schedules;
+mod tags;
 mod versions;
 
 use std::time::{Duration, SystemTime};
@@ -147,6 +148,7 @@ async fn tenants_share_a_log() {
     submissions_are_checked_one_by_one(cluster.address(follower), &certificates).await;
     answers::reveal_nothing_of_others(&cluster, &certificates).await;
     tokens_have_times_instead_of_hashes(&cluster, &certificates).await;
+    tags::stay_within_prefixes(cluster.address(follower), &certificates).await;
 
     let ports = [
         cluster.http_port(follower),
