@@ -15,9 +15,9 @@ use raftlog_application::entry::LogEntry;
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_core::{
-    InstallSnapshot, NodeConfig, NodeCore, NodeInput, NodeLimits, NodeOutput, PeerBootstrapState, Proposal,
-    ProposalBatch, ReplicatorStreamEvent, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineQuery,
-    SubjectLookupId, SubjectLookupResponse, ToReplicator,
+    FilterLookupResult, InstallSnapshot, NodeConfig, NodeCore, NodeInput, NodeLimits, NodeOutput,
+    PeerBootstrapState, Proposal, ProposalBatch, ReplicatorStreamEvent, SnapshotId, SnapshotPart,
+    SnapshotPolicy, StateMachineQuery, SubjectLookupId, SubjectLookupResponse, ToReplicator,
 };
 use raftlog_model::feature::FeatureLevelRange;
 use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
@@ -201,6 +201,7 @@ fn config(retain_all: bool) -> NodeConfig {
         retain_all,
         limits: NodeLimits {
             subjects_max: 2,
+            comparisons_max: 2,
             ..NodeLimits::default()
         },
     }
@@ -300,6 +301,7 @@ impl NodeFuzzHarness {
                         first_index: OperationIndex(response.first_index),
                         searched_through: OperationIndex(response.searched_through),
                         expired_through: response.expired_through.into_iter().map(OperationIndex).collect(),
+                        filters: response.filters.into_iter().map(filter_result).collect(),
                     }),
             },
             kind::TIME => NodeInput::WallClock(UnixMicros(number(&bytes))),
@@ -597,6 +599,15 @@ impl NodeFuzzHarness {
             Ok(opened) => self.node = opened,
             Err(error) => assert!(self.stopped, "a node can open its own directory again: {error}"),
         }
+    }
+}
+
+fn filter_result(searched: v1::SearchedFilter) -> FilterLookupResult {
+    FilterLookupResult {
+        first_index: OperationIndex(searched.first_index),
+        searched_through: OperationIndex(searched.searched_through),
+        match_subject: searched.match_subject,
+        expired_through: OperationIndex(searched.expired_through),
     }
 }
 

@@ -10,6 +10,7 @@ use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_replicate_log::schedule::owning_subject;
 use raftlog_storage::DataFileName;
 
+use crate::filters::has_tags;
 use crate::secrets;
 use crate::submissions::SubmissionChecker;
 use crate::violation::{InvariantResult, check_invariant};
@@ -50,9 +51,14 @@ impl ErasureChecker {
         let erasure: ErasureSelection = serde_json::from_slice(data).expect("only valid erasures are sent");
         for earlier in (erasure.from..=erasure.through).map(OperationIndex) {
             let subject = owning_subject(submissions.subject_of(earlier));
-            let is_selected = erasure.indexes.contains(&earlier.0)
+            let is_named = erasure.indexes.contains(&earlier.0)
                 || erasure.subjects.contains(subject)
                 || erasure.prefixes.iter().any(|prefix| subject.starts_with(prefix));
+            let is_selected = erasure.tags.as_ref().map_or(is_named, |tags| {
+                let names_none = erasure.subjects.is_empty() && erasure.prefixes.is_empty();
+                let attributes = submissions.attributes_of(earlier);
+                (is_named || names_none) && attributes.is_some_and(|it| has_tags(tags, &it.envelope))
+            });
             if is_selected && !subject.starts_with('$') {
                 self.erased_by.entry(earlier).or_insert(index);
             }
@@ -74,7 +80,7 @@ impl ErasureChecker {
         self.erased_by.get(&index).is_some_and(|by| *by <= through)
     }
 
-    /// Only a committed erasure makes a tombstone, and that keeps everything but the data and the headers.
+    /// Only a committed erasure makes a tombstone, and that keeps everything but the data and the headers, and so its tags.
     pub(crate) fn check_tombstone(
         &self,
         tombstone: &LogOperation,
@@ -86,9 +92,12 @@ impl ErasureChecker {
         })?;
         let mut attributes = submissions.attributes_of(index).cloned();
         if let Some(attributes) = &mut attributes {
-            attributes.envelope =
-                EncodedSubjectAndHeaders::new(attributes.envelope.subject(), [("erased", "true")])
-                    .expect("the texts are valid");
+            attributes.envelope = EncodedSubjectAndHeaders::tagged(
+                attributes.envelope.subject(),
+                attributes.envelope.tags(),
+                [("erased", "true")],
+            )
+            .expect("the texts are valid");
         }
         let (term, running_hash) = self.positions[&index];
         let expected = LogOperation {

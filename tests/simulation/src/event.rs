@@ -7,9 +7,9 @@ use std::time::Duration;
 use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
 use raftlog_consumers::ConsumerReadRequest;
 use raftlog_core::{
-    AppendCondition, CommittedProposal, HistoryCopyRequest, InstallSnapshot, InstallSnapshotResponse,
-    NodeInput, PeerBootstrapState, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId,
-    SubjectLookupResponse,
+    AppendCondition, CommittedProposal, FilterLookup, HistoryCopyRequest, InstallSnapshot,
+    InstallSnapshotResponse, NodeInput, PeerBootstrapState, ProposalRejection, RequestId, SnapshotPart,
+    SubjectLookupId, SubjectLookupResponse,
 };
 use raftlog_history::{ChunkCompressionJob, ErasureChunkSearch};
 use raftlog_model::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
@@ -140,6 +140,8 @@ pub(crate) enum SimEvent {
     ExpiryFound(Box<crate::cluster::SimExpiryReadResult>),
     /// The walkers of schedules are polled.
     SchedulesTurn,
+    /// Racers compete for a tag, or unrelated operations are appended.
+    TagsTurn,
     /// A walker gets the result of its query.
     SchedulesFound(ScheduleQueryId, Box<ScheduleQueryResult>),
 }
@@ -159,6 +161,7 @@ pub(crate) struct SimSubjectLookup {
     pub(crate) id: SubjectLookupId,
     pub(crate) through: OperationIndex,
     pub(crate) conditions: Vec<AppendCondition>,
+    pub(crate) filters: Vec<FilterLookup>,
     /// The lookup times out at this true time.
     pub(crate) until: MonotonicTime,
 }
@@ -330,6 +333,7 @@ impl ScheduledSimEvent {
             | SimEvent::ExpiryTurn
             | SimEvent::ExpiryFound(_)
             | SimEvent::SchedulesTurn
+            | SimEvent::TagsTurn
             | SimEvent::SchedulesFound(..)
             | SimEvent::AdministratorTurn
             | SimEvent::Wake

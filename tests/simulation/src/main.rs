@@ -41,6 +41,9 @@ struct SimulatorArgs {
     /// Run only a cluster with schedules, and for every seed.
     #[arg(long, group = "only")]
     schedules: bool,
+    /// Run only a cluster with tags, and for every seed.
+    #[arg(long, group = "only")]
+    tags: bool,
     /// Disable these faults.
     #[arg(long, value_name = "FAULT,...", value_delimiter = ',')]
     without: Vec<String>,
@@ -109,6 +112,7 @@ fn overrides(flags: &SimulatorArgs) -> Result<SimOverrides, String> {
         (flags.erasures, SimFurtherCluster::Erasures),
         (flags.expiry, SimFurtherCluster::Expiry),
         (flags.schedules, SimFurtherCluster::Schedules),
+        (flags.tags, SimFurtherCluster::Tags),
     ] {
         if is_chosen {
             variation.run_only(cluster);

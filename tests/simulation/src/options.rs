@@ -24,6 +24,8 @@ const DRIFT_MILLIONTHS_MAX: u64 = 52_000;
 
 /// Maximum size of an operation of a writer, with its subject and headers.
 const WRITTEN_BYTES_MAX: usize = 64;
+/// Maximum size that tags add to it.
+const TAGS_BYTES_MAX: usize = 48;
 /// Maximum number of outputs in a response of a state machine.
 pub(crate) const OUTPUTS_MAX: usize = 3;
 /// Maximum size of an output in the log, or of the operation that replaces it.
@@ -151,6 +153,8 @@ pub struct SimOptions {
     pub expires: bool,
     /// Whether writers set schedules. Such a run also erases if its executor allows that.
     pub schedules: bool,
+    /// Whether operations have tags, and conditions have tags, prefixes or `all`.
+    pub tags: bool,
     /// The mean time between occurrences of each fault.
     pub faults: BTreeMap<SimFault, Duration>,
     /// A bug that [`run_seed`](crate::run_seed) plants, and has to find.
@@ -245,6 +249,7 @@ impl SimOptions {
                 uncommitted_bytes_max: bytes(one_of(&[16 << 20, 16 << 20, 1_000])),
                 sessions_max: [SESSIONS_MAX, SESSIONS_MAX, SESSIONS_MAX, 2][bytes(one_of(&[0, 1, 2, 3]))],
                 subjects_max: bytes(one_of(&[200_000, 2, 2, 12])),
+                ..NodeLimits::default()
             },
             replicator_bytes_max: bytes(one_of(&[16 << 20, 16 << 20, 2_000])),
             has_executor: true,
@@ -258,6 +263,7 @@ impl SimOptions {
             erases: false,
             expires: false,
             schedules: false,
+            tags: false,
             faults: BTreeMap::new(),
             planted: None,
             prints_messages: false,
@@ -551,6 +557,57 @@ impl SimOptions {
         options
     }
 
+    /// The options of a further cluster, in which conditions have tags and prefixes. A fifth of the seeds have one.
+    pub fn with_tags(&self) -> Option<Self> {
+        (self.seed % 5 == 2).then(|| self.tagging())
+    }
+
+    /// Adds tags to a cluster with expiry, with schedules, with changing caps, or with the faults of the seed's first cluster. Most leaders
+    /// remember few operations, and make few comparisons in a turn.
+    #[must_use]
+    pub fn tagging(&self) -> Self {
+        let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x7461_6773);
+        let cluster = match random.random_range(0..4) {
+            0 => self.expiring(),
+            1 => self.scheduling(),
+            2 => self.for_admin_scenario(SimAdminScenario::ChangeCaps),
+            _ => Self {
+                safety: Duration::from_mins(1),
+                clients: 1,
+                rest_max: self
+                    .rest_max
+                    .clamp(Duration::from_millis(500), Duration::from_secs(2)),
+                operations_max: 8,
+                faults: self
+                    .faults
+                    .iter()
+                    .map(|(&fault, &mean)| (fault, mean * 2))
+                    .collect(),
+                ..self.clone()
+            },
+        };
+        let usual = NodeLimits::default();
+        let limits = [
+            (2, 1),
+            (12, 1),
+            (12, usual.comparisons_max),
+            (40, 8),
+            (usual.subjects_max, 64),
+            (usual.subjects_max, usual.comparisons_max),
+        ];
+        let (subjects_max, comparisons_max) = limits[random.random_range(0..limits.len())];
+        Self {
+            tags: true,
+            writers: 3,
+            bounds: NodeLimits {
+                subjects_max,
+                comparisons_max,
+                ..cluster.bounds
+            },
+            ..cluster
+        }
+    }
+
     /// Whether these are the options of a further cluster with erasures, expiry or schedules.
     pub(crate) fn has_server_operations(&self) -> bool {
         self.erases || self.expires || self.schedules
@@ -577,7 +634,7 @@ impl SimOptions {
     /// Maximum size of the operations in an entry.
     pub(crate) fn entry_bytes_max(&self) -> usize {
         let written = if self.writers > 0 {
-            self.operations_max * WRITTEN_BYTES_MAX
+            self.operations_max * (WRITTEN_BYTES_MAX + usize::from(self.tags) * TAGS_BYTES_MAX)
         } else {
             0
         };
@@ -750,6 +807,7 @@ impl fmt::Display for SimOptions {
             erases,
             expires,
             schedules,
+            tags,
             faults,
             ..
         } = self;
@@ -758,7 +816,7 @@ impl fmt::Display for SimOptions {
             f,
             "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} executor={executor} replays={replays} timers={timers} \
              outputs={outputs} execute-on-leader={execute_on_leader} parks={parks} consumers={consumers} erases={erases} \
-             expires={expires} schedules={schedules} faults="
+             expires={expires} schedules={schedules} tags={tags} faults="
         )?;
         for (at, (fault, mean)) in faults.iter().enumerate() {
             let comma = if at > 0 { "," } else { "" };

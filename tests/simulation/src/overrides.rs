@@ -16,11 +16,19 @@ pub enum SimFurtherCluster {
     Expiry,
     /// Schedules fire.
     Schedules,
+    /// Conditions have tags and prefixes.
+    Tags,
 }
 
 impl SimFurtherCluster {
     /// All of them.
-    pub const ALL: [Self; 4] = [Self::Scenarios, Self::Erasures, Self::Expiry, Self::Schedules];
+    pub const ALL: [Self; 5] = [
+        Self::Scenarios,
+        Self::Erasures,
+        Self::Expiry,
+        Self::Schedules,
+        Self::Tags,
+    ];
 
     /// The flag that runs only this cluster.
     pub fn flag(self) -> &'static str {
@@ -29,6 +37,7 @@ impl SimFurtherCluster {
             Self::Erasures => "--erasures",
             Self::Expiry => "--expiry",
             Self::Schedules => "--schedules",
+            Self::Tags => "--tags",
         }
     }
 }
@@ -90,6 +99,7 @@ impl SimOverrides {
             Some(SimFurtherCluster::Erasures) => options.erasing(),
             Some(SimFurtherCluster::Expiry) => options.expiring(),
             Some(SimFurtherCluster::Schedules) => options.scheduling(),
+            Some(SimFurtherCluster::Tags) => options.tagging(),
             None => options,
         }
     }

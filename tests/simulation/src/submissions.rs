@@ -2,17 +2,18 @@
 //! of the nodes.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Bound, RangeInclusive};
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection};
-use raftlog_model::attributes::{OperationAttributes, SubmitterIdentity};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::submission::{IdempotencyDigest, Submission, SubmissionOperations};
 use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
 use raftlog_time::UnixMicros;
 
+use crate::filters::overlapped_cutoff;
 use crate::machine::TICK;
 use crate::schedules::is_firing_or_cursor;
 use crate::violation::{InvariantResult, check_invariant};
@@ -140,6 +141,18 @@ impl SubmissionChecker {
         let indexes = self.subjects.get(subject).map_or(&[][..], Vec::as_slice);
         let count = indexes.partition_point(|&index| index <= through);
         indexes[..count].last().copied().unwrap_or_default()
+    }
+
+    /// The committed operations above `after` and up to `through`, with their subjects, tags and headers.
+    pub(crate) fn envelopes(
+        &self,
+        after: OperationIndex,
+        through: OperationIndex,
+    ) -> impl DoubleEndedIterator<Item = (OperationIndex, &EncodedSubjectAndHeaders)> {
+        let range = (Bound::Excluded(after), Bound::Included(through.max(after)));
+        self.attributes
+            .range(range)
+            .map(|(index, attributes)| (*index, &attributes.envelope))
     }
 
     /// The cutoffs of a log that is committed up to this index.
@@ -288,6 +301,9 @@ impl SubmissionChecker {
                 },
             )?;
         }
+        for condition in &append.filter_conditions {
+            self.check_filter_condition(condition, first)?;
+        }
         check_invariant(!is_rejected, "refusals are final", || {
             format!("submission {number} was refused for good, and is committed at index {first}")
         })
@@ -394,24 +410,37 @@ impl SubmissionChecker {
         known: OperationIndex,
     ) -> Option<bool> {
         let mut conditions = append.conditions.iter();
+        let mut filters = append.filter_conditions.iter();
+        let of_subjects = conditions.clone().map(|it| it.unchanged_since);
+        let mut all_since = of_subjects.chain(filters.clone().map(|it| it.unchanged_since));
         Some(match rejection {
             ProposalRejection::ConditionFailed { subject, index } => {
-                self.last_of(subject, known.max(*index)) == *index
-                    && !self.has_expired(*index, known)
-                    && conditions.any(|it| it.subject == *subject && it.unchanged_since < *index)
+                let is_last_of_subject = self.last_of(subject, known.max(*index)) == *index
+                    && conditions.any(|it| it.subject == *subject && it.unchanged_since < *index);
+                !self.has_expired(*index, known)
+                    && (is_last_of_subject || filters.any(|it| self.contradicts(it, *index, subject)))
             }
             ProposalRejection::ConditionTooOld { first_index } => {
-                let is_missed = |it: &AppendCondition| {
-                    let needed = self.attributes.range(it.unchanged_since + 1..).next();
+                let is_missed = |since: OperationIndex| {
+                    let needed = self.attributes.range(since + 1..).next();
                     needed.is_some_and(|(index, _)| index < first_index)
                 };
-                *first_index <= self.dropped_before && conditions.any(is_missed)
+                *first_index <= self.dropped_before && all_since.any(is_missed)
             }
-            ProposalRejection::ConditionExpired(cutoff) => conditions.any(|it| {
-                (OperationIndex(1)..*cutoff).contains(&it.unchanged_since)
-                    && *cutoff <= self.cutoffs_at(OperationIndex::MAX).of_subject(&it.subject)
-            }),
-            ProposalRejection::InvalidOperation(_) => conditions.any(|it| it.unchanged_since > known),
+            ProposalRejection::ConditionExpired(cutoff) => {
+                let cutoffs = self.cutoffs_at(OperationIndex::MAX);
+                let is_cause =
+                    |since, highest| (OperationIndex(1)..*cutoff).contains(&since) && *cutoff <= highest;
+                conditions.any(|it| is_cause(it.unchanged_since, cutoffs.of_subject(&it.subject)))
+                    || filters.any(|it| {
+                        let highest = it
+                            .filter
+                            .as_ref()
+                            .map_or_default(|filter| overlapped_cutoff(filter, cutoffs));
+                        is_cause(it.unchanged_since, highest)
+                    })
+            }
+            ProposalRejection::InvalidOperation(_) => all_since.any(|since| since > known),
             ProposalRejection::KeyReused(first) => self.at(*first).is_some_and(|found| {
                 let keys = found.key.as_ref().zip(append.key);
                 keys.is_some_and(|(one, other)| one.key == other.key)
@@ -499,7 +528,6 @@ fn has_sequence(submission: &Submission, append: &Proposal) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_model::attributes::EncodedSubjectAndHeaders;
     use raftlog_model::submission::IdempotencyKeyFingerprint;
 
     use super::*;

@@ -272,7 +272,7 @@ fn schedules_fire_exactly_once_and_never_early() {
 
 #[test]
 fn conditions_with_tags_and_prefixes_are_exact() {
-    run_until_covered("tags:", &[], |first| Some(first.tagging()));
+    run_until_covered("tags:", &[0, 1, 2], |first| Some(first.tagging()));
 }
 
 /// Runs further clusters of seeds until each point of coverage with this prefix has occurred.

@@ -117,6 +117,7 @@ pub(super) fn start_member(
     let raft_config = raft_config(config, log_budget, reserved_bytes, identity.member);
     let mut raft = RaftReplica::new(raft_config, hard_state, log, random.clone(), now);
     raft.set_subjects_max(config.limits.subjects_max);
+    raft.set_comparisons_max(config.limits.comparisons_max);
     raft.set_history_start(history_start);
     raft.set_clock_jumps(clock_jumps);
     if suspect {
@@ -183,6 +184,7 @@ fn raft_config(
         uncommitted_bytes_max,
         sessions_max: _,
         subjects_max: _,
+        comparisons_max: _,
     } = config.limits;
     let reserved_bytes = usize::try_from(reserved_bytes).unwrap_or(usize::MAX);
     raftlog_raft::RaftConfig {

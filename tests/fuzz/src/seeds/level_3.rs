@@ -126,7 +126,7 @@ fn node_appending() -> Vec<u8> {
             operations: vec![operation; 2],
             conditions: vec![v1::Condition {
                 subject: subject.to_owned(),
-                unchanged_since: 0,
+                ..Default::default()
             }],
             sequence,
             idempotency_key: key.to_owned(),
@@ -142,7 +142,15 @@ fn node_appending() -> Vec<u8> {
         last_indexes: vec![0],
         first_index: 1,
         searched_through: 4,
-        expired_through: Vec::new(),
+        ..Default::default()
+    };
+    let found_by_tags = v1::LookUpSubjectsResponse {
+        filters: vec![v1::SearchedFilter {
+            first_index: 1,
+            match_subject: Some("a".to_owned()),
+            ..Default::default()
+        }],
+        ..Default::default()
     };
     let mut data = vec![0];
     data.extend(input(&[
@@ -158,11 +166,39 @@ fn node_appending() -> Vec<u8> {
         append("c", 0, ""),
         FuzzInputChunk::new(kind::APPEND | 0x80, found.encode_to_vec()),
         append("c", 0, "key"),
+        FuzzInputChunk::new(kind::APPEND, guarded_by_tags().encode_to_vec()),
+        FuzzInputChunk::new(kind::APPEND | 0x80, found_by_tags.encode_to_vec()),
         FuzzInputChunk::new(kind::SUBMIT, submit(1)),
         FuzzInputChunk::new(kind::REPLICATOR_SNAPSHOT, vec![1, 1]),
         FuzzInputChunk::new(kind::RESTART, ""),
     ]));
     data
+}
+
+/// A submission with tags. It is not appended, because its condition on all operations fails.
+fn guarded_by_tags() -> v1::AppendRequest {
+    let operation = v1::NewOperation {
+        data: "data".into(),
+        headers: [(raftlog_proto::TAGS_HEADER.to_owned(), "x,y".to_owned())].into(),
+        ..Default::default()
+    };
+    let on_tags = v1::Condition {
+        prefixes: vec!["a".to_owned()],
+        tags: vec!["x,y".to_owned(), "z".to_owned()],
+        ..Default::default()
+    };
+    let on_all = v1::Condition {
+        all: true,
+        ..Default::default()
+    };
+    v1::AppendRequest {
+        submissions: vec![v1::AppendSubmission {
+            operations: vec![operation],
+            conditions: vec![on_tags, on_all],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
 }
 
 /// A follower gets submissions in `packed_entries`, and then a snapshot with attributes and a key.

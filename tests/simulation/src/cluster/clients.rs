@@ -210,9 +210,8 @@ impl SimCluster {
                 ProposalRejection::NotAppended(_) | ProposalRejection::ForeignSession => {
                     CoveragePoint::RejectedNotAppended
                 }
-                ProposalRejection::InvalidOperation(_) | ProposalRejection::TagsUnavailable => {
-                    CoveragePoint::ConditionInvalid
-                }
+                ProposalRejection::InvalidOperation(_) => CoveragePoint::ConditionInvalid,
+                ProposalRejection::TagsUnavailable => CoveragePoint::TagsUnavailable,
                 ProposalRejection::SequenceReused(_) => CoveragePoint::SequenceReused,
                 ProposalRejection::ConditionFailed { .. } => CoveragePoint::ConditionFailed,
                 ProposalRejection::ConditionTooOld { .. } => CoveragePoint::ConditionTooOld,

@@ -89,7 +89,8 @@ impl SimCluster {
             .as_ref()
             .and_then(|process| process.node.raft());
         let commit = raft.expect("it leads").log().committed_operations();
-        let erasure = self.any_erasure(commit.0);
+        let mut erasure = self.any_erasure(commit.0);
+        self.tag_erasure(&mut erasure);
         self.send_erasure(leader, &erasure);
     }
 

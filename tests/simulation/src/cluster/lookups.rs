@@ -36,6 +36,10 @@ impl SimCluster {
         }
         let found = held.map(|(first_index, commit)| {
             let searched_through = if self.one_in(2) { commit } else { lookup.through };
+            let filters = lookup.filters.iter();
+            let filters = filters
+                .map(|filter| self.search_filter(number, filter, lookup.through))
+                .collect();
             let cutoffs = self.cutoffs_of(number);
             let submissions = &mut self.invariants.submissions;
             submissions.searched_from(first_index);
@@ -52,12 +56,12 @@ impl SimCluster {
                 last_indexes: last_indexes.collect(),
                 first_index,
                 searched_through,
+                filters,
                 expired_through: lookup
                     .conditions
                     .iter()
                     .map(|condition| cutoffs.of_subject(&condition.subject))
                     .collect(),
-                ..Default::default()
             }
         });
         let is_disturbed = !self.has_healed() && self.one_in(self.options.late_lookup_of);

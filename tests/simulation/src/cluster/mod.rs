@@ -28,6 +28,7 @@ mod retention;
 mod rot;
 mod schedules;
 mod stale_leader;
+mod tags;
 mod ticks;
 mod versions;
 mod volumes;
@@ -294,6 +295,9 @@ impl SimCluster {
         if self.options.schedules {
             self.begin_schedules();
         }
+        if self.options.tags {
+            self.schedule_tags();
+        }
     }
 
     /// Prints the trace lines during the run.
@@ -427,6 +431,7 @@ impl SimCluster {
             SimEvent::EraserTurn => self.eraser_turn(),
             SimEvent::ExpiryTurn => self.expiry_turn(),
             SimEvent::SchedulesTurn => self.schedules_turn(),
+            SimEvent::TagsTurn => self.tags_turn(),
             SimEvent::CallersTurn => self.callers_turn(),
             SimEvent::ConsumersTurn => self.consumers_turn(),
             SimEvent::BreakStream(number) => self.break_stream(number),

@@ -299,10 +299,10 @@ impl SimCluster {
             ),
             NodeOutput::Replicator(message) => self.send_to_replicator(number, message),
             NodeOutput::LookUpSubjects {
-                filters: _,
                 id,
                 through,
                 conditions,
+                filters,
             } => {
                 let until = self.now + LOOKUP_WAIT;
                 self.look_up(
@@ -311,6 +311,7 @@ impl SimCluster {
                         id,
                         through,
                         conditions,
+                        filters,
                         until,
                     },
                 );

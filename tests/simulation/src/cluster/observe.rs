@@ -104,6 +104,18 @@ impl SimCluster {
         self.count_reads(number);
         self.count_forgotten_responses(number);
         self.count_evictions(number);
+        self.count_waiting_comparisons(number);
+    }
+
+    /// Only conditions make the deadline of a replica earlier than that of its consensus.
+    fn count_waiting_comparisons(&mut self, number: NodeNumber) {
+        let raft = self.pods[&number]
+            .node
+            .as_ref()
+            .and_then(|process| process.node.raft());
+        if raft.is_some_and(|raft| raft.deadline() < (**raft).deadline()) {
+            self.count(CoveragePoint::ComparisonsContinued);
+        }
     }
 
     fn count_evictions(&mut self, number: NodeNumber) {
@@ -295,7 +307,10 @@ fn observe_changes(
             Some(Payload::Parking { executed_through, .. }) if *executed_through > raft.execution_mark() => {
                 seen.marks(member, raft.term(), *executed_through)?;
             }
-            Some(Payload::Submission(submission)) => seen.submissions.appended(submission, times)?,
+            Some(Payload::Submission(submission)) => {
+                seen.submissions.appended(submission, times)?;
+                crate::filters::check_level(submission, raft.feature_level())?;
+            }
             None
             | Some(
                 Payload::Noop

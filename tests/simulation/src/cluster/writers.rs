@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection, RequestId};
 use raftlog_model::attributes::EncodedSubjectAndHeaders;
-use raftlog_model::ids::OperationIndex;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_model::submission::{
     ClientSessionSequence, IdempotencyDigest, IdempotencyKeyFingerprint, SubmissionOperations,
 };
@@ -109,19 +109,7 @@ impl SimCluster {
             } else {
                 self.writer(writer).pending.insert(sequence, (number, again));
             }
-            self.invariants.submissions.attempt(number);
-            let attempt = SimAppendAttempt {
-                writer,
-                sequence,
-                number,
-                acknowledged_through,
-                committed: self.invariants.operations(),
-                is_repeat: self.invariants.submissions.is_committed(number),
-            };
-            self.last_request += 1;
-            self.requests
-                .insert(self.last_request, SimClientRequest::Append(attempt));
-            ids.push(self.last_request);
+            ids.push(self.begin_attempt(writer, sequence, number, acknowledged_through));
         }
         if ids.len() > 1 {
             self.count(CoveragePoint::SeveralSubmissions);
@@ -134,6 +122,36 @@ impl SimCluster {
                 SimEvent::Append(ids),
             );
         }
+    }
+
+    fn begin_attempt(
+        &mut self,
+        writer: u32,
+        sequence: u64,
+        number: SubmissionNumber,
+        acknowledged_through: u64,
+    ) -> RequestId {
+        self.invariants.submissions.attempt(number);
+        let attempt = SimAppendAttempt {
+            writer,
+            sequence,
+            number,
+            acknowledged_through,
+            committed: self.invariants.operations(),
+            is_repeat: self.invariants.submissions.is_committed(number),
+        };
+        self.last_request += 1;
+        self.requests
+            .insert(self.last_request, SimClientRequest::Append(attempt));
+        self.last_request
+    }
+
+    /// Lets a submission arrive at a node at that time. Its response is checked, but no writer waits for it, as none has the sequence 0.
+    pub(super) fn append_once(&mut self, at: MonotonicTime, to: NodeNumber, proposal: Proposal) {
+        let number = self.invariants.submissions.begin(proposal);
+        let id = self.begin_attempt(0, 0, number, 0);
+        self.event_queue
+            .add(at, SimEventTarget::Node(to, None), SimEvent::Append(vec![id]));
     }
 
     /// Makes a submission pending. It may repeat an earlier submission, or reuse its key or its sequence.
@@ -175,6 +193,7 @@ impl SimCluster {
                 ..Proposal::default()
             };
             self.add_any_schedule(&mut proposal, number);
+            self.add_any_filter_conditions(&mut proposal, number);
             self.invariants.submissions.begin(proposal)
         });
         let now = self.now;
@@ -199,8 +218,12 @@ impl SimCluster {
                     headers[0].1 = &data;
                 }
                 let headers = &headers[self.random.random_range(0..=headers.len())..];
-                let envelope = EncodedSubjectAndHeaders::new(subject, headers.iter().copied())
-                    .expect("the texts are valid");
+                let envelope = EncodedSubjectAndHeaders::tagged(
+                    subject,
+                    self.any_tags().tags(),
+                    headers.iter().copied(),
+                )
+                .expect("the texts are valid");
                 (envelope, data.into())
             })
             .collect();
@@ -222,17 +245,22 @@ impl SimCluster {
     }
 
     pub(super) fn any_condition(&mut self, subject: String) -> AppendCondition {
+        let last = self.invariants.submissions.last_of(&subject, self.known);
+        AppendCondition {
+            subject,
+            unchanged_since: self.any_unchanged_since(last),
+        }
+    }
+
+    /// An index for a condition whose last known match is `last`.
+    pub(super) fn any_unchanged_since(&mut self, last: OperationIndex) -> OperationIndex {
         let read = self.known;
-        let unchanged_since = match self.random.random_range(0..16) {
+        match self.random.random_range(0..16) {
             0 => read + self.random.random_range(1..20),
             1 | 2 => OperationIndex(0),
             3 | 4 => OperationIndex(self.random.random_range(0..=read.0)),
             5..10 => read,
-            _ => self.invariants.submissions.last_of(&subject, read),
-        };
-        AppendCondition {
-            subject,
-            unchanged_since,
+            _ => last,
         }
     }
 
@@ -264,6 +292,7 @@ impl SimCluster {
             Err(rejection) => submissions.rejected(attempt.number, rejection, attempt.committed, latest),
         };
         self.record_check(verdict);
+        self.count_filter_conditions(attempt, result);
         let Ok(committed) = result else { return };
         let submissions = &self.invariants.submissions;
         let first = committed.operation_index;
@@ -346,6 +375,7 @@ impl SimCluster {
                 | ProposalRejection::ConditionTooOld { .. }
                 | ProposalRejection::ConditionExpired(_)
                 | ProposalRejection::InvalidOperation(_)
+                | ProposalRejection::TagsUnavailable
                 | ProposalRejection::KeyReused(_)
                 | ProposalRejection::SequenceReused(_),
             ) => {}
@@ -353,6 +383,19 @@ impl SimCluster {
                 own.pending.insert(sequence, (number, now));
             }
         }
+    }
+
+    /// Whether a writer has a pending submission with a filter condition.
+    pub(super) fn awaits_filter_condition(&self) -> bool {
+        let mut pending = self.writers.iter().flat_map(|writer| writer.pending.values());
+        pending.any(|(number, _)| {
+            !self
+                .invariants
+                .submissions
+                .get(*number)
+                .filter_conditions
+                .is_empty()
+        })
     }
 
     /// The number of pending submissions of each writer.

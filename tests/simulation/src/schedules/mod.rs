@@ -241,6 +241,7 @@ impl ScheduleChecker {
         let attributes = setting.attributes.as_ref().zip(fired.attributes.as_ref());
         let is_as_set = fired.data == data
             && fired.subject() == owning_subject(setting.subject())
+            && fired.tags() == setting.tags()
             && fired.ends_submission()
             && attributes.is_some_and(|(set, found)| {
                 set.submitter == found.submitter && found.envelope.headers().map(owned).eq(headers)

@@ -98,6 +98,8 @@ pub struct NodeLimits {
     pub sessions_max: usize,
     /// Subjects whose last operation a leader keeps in memory, approximately.
     pub subjects_max: usize,
+    /// Comparisons of operations with the filters of conditions that a leader makes in one turn.
+    pub comparisons_max: u64,
 }
 
 impl Default for NodeLimits {
@@ -109,6 +111,7 @@ impl Default for NodeLimits {
             uncommitted_bytes_max: 16 << 20,
             sessions_max: SESSIONS_MAX,
             subjects_max: raftlog_application::SUBJECTS_MAX,
+            comparisons_max: raftlog_application::COMPARISONS_MAX,
         }
     }
 }

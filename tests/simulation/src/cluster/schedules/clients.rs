@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_core::Proposal;
-use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, TAGS_HEADER};
 use raftlog_model::ids::NodeNumber;
 use raftlog_model::submission::SubmissionOperations;
 use raftlog_replicate_log::erasure::ErasureSelection;
@@ -63,7 +63,11 @@ impl SimCluster {
         };
         // The data have no secret, because the node's service, which erases a setting together with its fired operation, is not simulated.
         let data = format!("later-{}", self.invariants.submissions.next_number());
-        let headers = BTreeMap::from([("type".to_owned(), "due".to_owned())]);
+        let mut headers = BTreeMap::from([("type".to_owned(), "due".to_owned())]);
+        let tags = self.any_tags();
+        if !tags.tags().is_empty() {
+            headers.insert(TAGS_HEADER.to_owned(), tags.as_str().to_owned());
+        }
         let (schedule_use, operation) = match time {
             Some(time) => (
                 ScheduleUse::Sets,
