@@ -296,8 +296,9 @@ async fn snapshot(node: &mut MockNode, id: u64) -> (Snapshot, Vec<u8>) {
 #[test_support::test]
 async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whole_submission() {
     let value = "v".repeat(900);
-    let envelope =
-        EncodedSubjectAndHeaders::new("orders/42", [("traceparent", "1"), ("type", &*value)]).unwrap();
+    let tags = raftlog_model::attributes::TagSet::new(["b", "a"]).unwrap();
+    let headers = [("traceparent", "1"), ("type", &*value)];
+    let envelope = EncodedSubjectAndHeaders::tagged("orders/42", tags.tags(), headers).unwrap();
     let data = vec![Bytes::from_static(b"paid"); 1_024];
     let mut log = MockNodeLog::numbered(1);
     log.submit(&envelope, &data);
@@ -359,7 +360,7 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
             submitter: "cn:billing".to_owned(),
             submission_continues: ![1_025, 2_049].contains(&applied.index),
             derived_id: String::new(),
-            ..Default::default()
+            tags: vec!["a".to_owned(), "b".to_owned()],
         };
         assert_eq!(*applied, expected);
     }

@@ -22,7 +22,7 @@ case $data in
   again) mkdir failed && exit 1 ;;
   slow) touch began; until [ -e go ]; do sleep 0.05; done ;;
 esac
-echo "$RAFTLOG_CONSUMER $RAFTLOG_SUBJECT $data $RAFTLOG_IDEMPOTENCY_KEY" >> done
+echo "$RAFTLOG_CONSUMER $RAFTLOG_SUBJECT $RAFTLOG_TAGS $data $RAFTLOG_IDEMPOTENCY_KEY" >> done
 "#;
 
 #[test_support::test]
@@ -33,7 +33,7 @@ async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
     let operations = [("b", "bad"), ("a", "again"), ("a", "slow"), ("a", "last")];
     append(
         &cluster,
-        operations.map(|(subject, data)| NewOperation::new(data).subject(subject)),
+        operations.map(|(subject, data)| NewOperation::new(data).subject(subject).tags(["u", "t"])),
     )
     .await;
     let command = format!("-- sh {}", path("script").display());
@@ -85,7 +85,10 @@ async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
     terminal.kill().await;
     let done = fs::read_to_string(path("done")).unwrap();
     let beginnings: Vec<_> = done.lines().map(|line| line.split('-').next().unwrap()).collect();
-    assert_eq!(beginnings, ["m a again 2", "m a slow 3", "m a last 4"]);
+    assert_eq!(
+        beginnings,
+        ["m a t,u again 2", "m a t,u slow 3", "m a t,u last 4"]
+    );
     assert!(
         done.trim_end()
             .ends_with(lease["operations"][0]["id"].as_str().unwrap()),

@@ -72,6 +72,7 @@ class Counters(state_machine_pb2_grpc.StateMachineServicer):
         if fires and not (is_output and "outputs-fire-none" in HAS):
             self.fire(time.time() * 1e6 if "timers-by-clock" in HAS else operation.time_micros)
         if is_output:
+            assert operation.tags == ["a", "b"] and not operation.headers, operation
             if "keeps-outputs" not in HAS:
                 self.state["appended"] += 1
                 head = self.state["queue"].pop(0)
@@ -121,7 +122,8 @@ class Counters(state_machine_pb2_grpc.StateMachineServicer):
         with self.lock:
             skipped = request.after - self.state["appended"]
             queue = self.state["queue"][skipped:] if skipped >= 0 else []
-        outputs = [messages.StateMachineOutput(subject=subject, data=data.encode()) for data in queue]
+        headers = {"$tags": "b,a"}
+        outputs = [messages.StateMachineOutput(subject=subject, headers=headers, data=data.encode()) for data in queue]
         return messages.StateMachineOutputsResponse(outputs=outputs)
 
     def encode(self):
