@@ -88,7 +88,7 @@ class OfTheRecorder(unittest.TestCase):
         erased = self.recorder.append([DCBEvent("T", b"secret", ["a", "erased"])])
         self.server.client.append("no type", subject=self.subject, tags="a")
         last = self.recorder.append([EVENT])
-        erase = [os.environ["RAFTCTL"], "--cluster", self.server.address, "erase", "--index", str(erased), "--yes"]
+        erase = [os.environ["RAFTCTL"], "--endpoints", self.server.address, "erase", "--index", str(erased), "--yes"]
         subprocess.run(erase, check=True, capture_output=True)
         self.assertEqual([self.found(query(tags=["a"]), limit) for limit in (None, 1)], [[EVENT]] * 2)
         with self.recorder.subscribe() as subscription:

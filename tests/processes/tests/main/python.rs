@@ -28,11 +28,20 @@ async fn the_python_tests_without_a_cluster_pass() {
     processes::python::expect_tests_to_pass(&command).await;
 }
 
-#[test_support::test]
-async fn the_python_tests_with_raftctl_dev_pass() {
-    let mut command = PythonInterpreter::find().command("sdk/python/tests/with_dev_server.py");
+async fn expect_tests_with_raftctl_to_pass(script: &str) {
+    let mut command = PythonInterpreter::find().command(script);
     command.push(binaries::path("raftctl").display().to_string());
     processes::python::expect_tests_to_pass(&command).await;
+}
+
+#[test_support::test]
+async fn the_python_tests_with_raftctl_dev_pass() {
+    expect_tests_with_raftctl_to_pass("sdk/python/tests/with_dev_server.py").await;
+}
+
+#[test_support::test]
+async fn the_recorder_for_eventsourcing_passes_the_tests_of_that_library() {
+    expect_tests_with_raftctl_to_pass("sdk/python/tests/with_eventsourcing.py").await;
 }
 
 #[test_support::test]
