@@ -160,16 +160,20 @@ async fn tags_are_compared_with_subjects_postgresql_and_umadb() {
     if requirements::find_postgres().is_none() {
         requirements::skip("PostgreSQL is not installed");
     }
+    let command = format!("tags --events 2000 {SHORT}");
     let rows = [
         "raftlog, tag-commands / postgres, tag-commands | commands/s",
         "raftlog-single, tag-commands / umadb, tag-commands | commands/s",
+    ];
+    expect_rows(&format!("{command} --rows tag-commands"), &rows).await;
+    let rows = [
         "raftlog, tag-commands / raftlog, subject-commands | commands/s",
         "raftlog, one-tag-read / raftlog, one-subject-load | µs for one read",
         "raftlog, tag-reads / raftlog, subject-loads | reads/s",
         "raftlog, tagged-appends / raftlog, untagged-appends | appends/s",
         "one member | peak MiB with tags",
     ];
-    expect_rows(&format!("tags --events 2000 {SHORT}"), &rows).await;
+    expect_rows(&format!("{command} --systems raftlog"), &rows).await;
 }
 
 #[test_support::test]
