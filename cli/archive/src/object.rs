@@ -32,6 +32,9 @@
 //! Version 5 is the same with the head of version 1. Only a compressed body can have tombstones, so an erasure turns version 1 into it.
 //!
 //! Version 6 is a segment of version 4 with holes, which stand for operations that had expired before they were archived.
+//!
+//! Versions 10, 11, 12 and 14 are segments of the versions 2, 3, 4 and 6 with tags or with an erasure by tags. As with version 3, binaries
+//! without tags then do not call the segment corrupt.
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_model::ids::{OperationIndex, Term};
@@ -56,8 +59,10 @@ const MANY_HEADERS_VERSION: u8 = 3;
 const COMPRESSED_VERSION: u8 = 4;
 /// The version of such a segment in [`ArchiveObjectFormat::Plain`].
 const COMPRESSED_PLAIN_VERSION: u8 = 5;
-/// The version of a compressed segment with holes, which is the latest.
+/// The version of a compressed segment with holes.
 const HOLES_VERSION: u8 = 6;
+/// This is added to the version of a segment with tags.
+const TAGS_VERSION_BIT: u8 = 8;
 
 /// The format of an object. Its number is the version in the head of an object with [`SegmentEncoding::Basic`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -230,6 +235,8 @@ pub struct ArchiveObjectHeader {
     pub has_expiry_record: bool,
     /// It has an operation of a schedule. A restore reads only such segments to count them.
     pub has_schedules: bool,
+    /// It has an operation with tags, or an erasure by tags.
+    pub has_tags: bool,
     pub(crate) body_bytes: u64,
     pub(crate) body_crc: u32,
 }
@@ -256,6 +263,7 @@ impl ArchiveObjectHeader {
             has_holes: false,
             has_expiry_record: false,
             has_schedules: false,
+            has_tags: false,
             body_bytes: body.len() as u64,
             body_crc: crc32fast::hash(body),
         }
@@ -283,7 +291,7 @@ impl ArchiveObjectHeader {
     pub fn encode(&self, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEAD_BYTES_MAX + body.len());
         out.put_slice(MAGIC);
-        out.put_u8(match self.encoding {
+        let version = match self.encoding {
             SegmentEncoding::Basic => self.format as u8,
             SegmentEncoding::ManyHeaders => MANY_HEADERS_VERSION,
             SegmentEncoding::Compressed { .. } if self.format == ArchiveObjectFormat::Plain => {
@@ -291,7 +299,8 @@ impl ArchiveObjectHeader {
             }
             SegmentEncoding::Compressed { .. } if self.has_holes => HOLES_VERSION,
             SegmentEncoding::Compressed { .. } => COMPRESSED_VERSION,
-        });
+        };
+        out.put_u8(version | if self.has_tags { TAGS_VERSION_BIT } else { 0 });
         out.put_u8(self.kind.number());
         out.put_u8(self.has_expiry_record.into());
         out.put_u8(self.has_schedules.into());
@@ -332,14 +341,16 @@ impl ArchiveObjectHeader {
             ));
         }
         check_crc(crc32fast::hash(fields), crc)?;
-        let version = from.get_u8();
+        let stored_version = from.get_u8();
+        let has_tags = stored_version & TAGS_VERSION_BIT != 0;
+        let version = stored_version & !TAGS_VERSION_BIT;
         let kind = from.get_u8();
         let format = match version {
-            _ if version == ArchiveObjectFormat::Plain as u8 => ArchiveObjectFormat::Plain,
+            _ if stored_version == ArchiveObjectFormat::Plain as u8 => ArchiveObjectFormat::Plain,
             _ if version == ArchiveObjectFormat::Attributes as u8 => ArchiveObjectFormat::Attributes,
             MANY_HEADERS_VERSION | COMPRESSED_VERSION | HOLES_VERSION => ArchiveObjectFormat::Attributes,
-            COMPRESSED_PLAIN_VERSION => ArchiveObjectFormat::Plain,
-            _ => return Err(ObjectDecodeError::Version(version)),
+            COMPRESSED_PLAIN_VERSION if !has_tags => ArchiveObjectFormat::Plain,
+            _ => return Err(ObjectDecodeError::Version(stored_version)),
         };
         let mut more = [0; 4];
         if format == ArchiveObjectFormat::Attributes {
@@ -398,6 +409,7 @@ impl ArchiveObjectHeader {
             times,
             log_times: (UnixMicros(first_time), UnixMicros(last_time)),
             has_holes: version == HOLES_VERSION,
+            has_tags,
             has_expiry_record,
             has_schedules,
             body_bytes,
@@ -453,9 +465,7 @@ fn check_crc(computed: u32, found: u32) -> Result<(), ObjectDecodeError> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ObjectDecodeError {
     /// Its head is intact, and another binary may be able to read it.
-    #[error(
-        "it has format version {0}, and this binary reads up to version {HOLES_VERSION}: use a newer binary"
-    )]
+    #[error("it has format version {0}, which this binary does not know: use a newer binary")]
     Version(u8),
     /// No binary can read it.
     #[error("{0}")]

@@ -3,6 +3,7 @@
 The table always has the effects of exactly the operations up to the stored token.
 """
 
+import json
 import time
 
 from database import Database, transaction_in
@@ -31,9 +32,11 @@ def project(client: raftlog.Client, db: Database, version: str) -> None:
 
 FORGET = """
     DELETE FROM orders USING jsonb_to_record(%s::jsonb)
-        AS erasure(subjects text[], prefixes text[], indexes bigint[], "from" bigint, through bigint)
+        AS erasure(subjects text[], prefixes text[], indexes bigint[], tags jsonb, "from" bigint, through bigint)
     WHERE placed_index BETWEEN erasure."from" AND erasure.through
-        AND (subject = ANY(subjects) OR subject ^@ ANY(prefixes) OR placed_index = ANY(indexes))
+        AND (tags IS NULL OR placed_tags @> ANY(SELECT jsonb_array_elements(tags)))
+        AND (subject = ANY(subjects) OR subject ^@ ANY(prefixes) OR placed_index = ANY(indexes)
+            OR tags IS NOT NULL AND subjects || prefixes = '{}')
 """
 
 
@@ -44,8 +47,8 @@ def apply(db: Database, operation: raftlog.Operation) -> None:
     if operation.subject == "$erase":
         db.execute(FORGET, [operation.data.decode()])
     elif kind == "placed":
-        row = [operation.subject, operation.index, operation.data.decode()]
-        db.execute("INSERT INTO orders VALUES (%s, %s, %s) ON CONFLICT DO NOTHING", row)
+        row = [operation.subject, operation.index, json.dumps(operation.tags), operation.data.decode()]
+        db.execute("INSERT INTO orders VALUES (%s, %s, %s, %s) ON CONFLICT DO NOTHING", row)
     elif kind:
         db.execute("UPDATE orders SET state = %s, events = events + 1 WHERE subject = %s", [kind, operation.subject])
 

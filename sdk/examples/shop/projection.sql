@@ -9,6 +9,7 @@ INSERT INTO progress VALUES ('', 0);
 CREATE TABLE orders (
     subject      text PRIMARY KEY,
     placed_index bigint NOT NULL,
+    placed_tags  jsonb NOT NULL,
     details      jsonb NOT NULL,
     state        text NOT NULL DEFAULT 'placed',
     events       integer NOT NULL DEFAULT 1

@@ -286,6 +286,12 @@ class Kills(ShopTest):
         placed = self.client.read("orders/5").operations[0]
         self.erase(subjects=["orders/1"], prefixes=["orders/2"], indexes=[placed.index], force=True)
         erased = {"orders/1", "orders/5", *(order for order in expected if order.startswith("orders/2"))}
+        for name, tags in (("both", ["a", "b"]), ("one", ["a"]), ("inside", ["c"]), ("outside", ["c"])):
+            self.client.append("{}", subject=f"orders/{name}", headers={"type": "placed"}, tags=tags)
+            expected[f"orders/{name}"] = "placed"
+        self.erase(tags=[["a", "b"]])
+        self.erase(subjects=["orders/inside", "orders/one"], tags=[["c"], ["d"]])
+        erased |= {"orders/both", "orders/inside"}
         kept = {order: kinds for order, kinds in expected.items() if order not in erased}
         self.start("project v2")
         self.wait_for_projection("v1", kept)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use raftlog_model::attributes::Tags;
 use raftlog_proto::v1::ErasurePredecessor;
 use raftlog_replicate_log::erasure::ErasureSelection;
 
@@ -110,19 +111,29 @@ fn is_forgotten(erasure: &ErasureSelection, fork: u64, repeats: &ErasuresByIndex
     let as_wide = repeats.values().filter(|it| {
         it.through >= through && it.before.unwrap_or(u64::MAX) >= erasure.before.unwrap_or(u64::MAX)
     });
-    let has_subject = |subject: &String| as_wide.clone().any(|it| it.matches_subject(subject));
-    let has_prefix = |prefix: &String| {
-        let mut prefixes = as_wide.clone().flat_map(|it| &it.prefixes);
-        prefixes.any(|it| prefix.starts_with(it))
+    // Whether the repeats select what the erasure does among the operations with at least these tags.
+    let has_tags = |tags: Tags<'_>| {
+        let as_wide = as_wide.clone().filter(|it| it.admits_tags(tags));
+        let has_subject = |subject: &String| as_wide.clone().any(|it| it.matches_subject(subject));
+        let has_prefix = |prefix: &String| {
+            let mut prefixes = as_wide.clone().flat_map(|it| &it.prefixes);
+            prefixes.any(|it| prefix.starts_with(it))
+        };
+        as_wide.clone().any(ErasureSelection::has_only_tags)
+            || !erasure.has_only_tags()
+                && erasure.subjects.iter().all(has_subject)
+                && erasure.prefixes.iter().all(has_prefix)
+    };
+    let has_filter = match &erasure.tags {
+        Some(tags) => tags.alternatives().all(has_tags),
+        None => has_tags(Tags::default()),
     };
     let has_index = |index: &u64| {
         repeats
             .values()
             .any(|it| *index <= it.through && it.indexes.contains(index))
     };
-    !(erasure.subjects.iter().all(has_subject)
-        && erasure.prefixes.iter().all(has_prefix)
-        && erasure.indexes.range(erasure.from..=through).all(has_index))
+    !(has_filter && erasure.indexes.range(erasure.from..=through).all(has_index))
 }
 
 /// Whether the restore has erased data that these contents have. That changes the running hash.
@@ -216,17 +227,14 @@ async fn has_beginning_of(
     Ok(candidates.iter().any(|it| it.position == first.position))
 }
 
-/// A plain segment in the range of an erasure by subject.
+/// A plain segment in the range of an erasure by subjects or tags.
 async fn without_subjects(
     store: &ArchiveStore,
     contents: &ArchiveContents,
     erasures: &ErasuresByIndex,
 ) -> Result<Option<String>, ArchiveError> {
     let attributes_from = contents.with_attributes.first().map_or(1, |listed| listed.first);
-    for erasure in erasures
-        .values()
-        .filter(|erasure| erasure.has_subjects_or_prefixes())
-    {
+    for erasure in erasures.values().filter(|erasure| erasure.has_filter()) {
         let range = erasure.from.max(attributes_from)..=erasure.through;
         for &listed in covering(&contents.log, &range)
             .iter()

@@ -149,6 +149,9 @@ impl LogRebuilder {
             if submission.iter().any(ArchivedOperation::has_derived_id) {
                 self.raise_level(term, FeatureLevel::DERIVED_IDS)?;
             }
+            if submission.iter().any(ArchivedOperation::uses_tags) {
+                self.raise_level(term, FeatureLevel::TAGS)?;
+            }
             let payload = self.payload(submission, last)?;
             self.push(term, payload)?;
             if position.index == self.mark {
@@ -175,6 +178,9 @@ impl LogRebuilder {
             self.raise_level(Term(operation.term), FeatureLevel::EXPIRY)?;
             if operation.has_derived_id() {
                 self.raise_level(Term(operation.term), FeatureLevel::DERIVED_IDS)?;
+            }
+            if operation.uses_tags() {
+                self.raise_level(Term(operation.term), FeatureLevel::TAGS)?;
             }
             self.has_all_data &= !(operation.is_erased || self.erasure.may_match_in(operation));
             self.rehash(operation);

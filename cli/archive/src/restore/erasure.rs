@@ -13,6 +13,7 @@
 
 use std::collections::BTreeSet;
 
+use raftlog_model::attributes::{TagFilter, Tags};
 use raftlog_replicate_log::schedule::owning_subject;
 
 use super::ArchiveRestore;
@@ -29,6 +30,8 @@ pub struct RestoreErasureSelection {
     pub subjects: BTreeSet<String>,
     /// The operations with these indexes, and the settings of the schedules that have fired them.
     pub indexes: BTreeSet<u64>,
+    /// The operations and the settings of schedules that match these tags. They narrow the subjects, if there are any.
+    pub tags: Option<TagFilter>,
 }
 
 /// The result of an erasure's search of the archive.
@@ -38,6 +41,8 @@ pub struct RestoreErasureMatches {
     pub operations: u64,
     /// The subjects that match none of them. They may have had operations before those that can be restored.
     pub unmatched: Vec<String>,
+    /// The same for the alternatives of tags.
+    pub unmatched_tags: Vec<String>,
     /// The hashes of the archived cluster may depend on erased data from this operation on.
     pub(super) hashes_from: u64,
     pub(super) erasure: RestoreErasureSelection,
@@ -45,16 +50,24 @@ pub struct RestoreErasureMatches {
 
 impl RestoreErasureSelection {
     pub(super) fn matches(&self, operation: &ArchivedOperation) -> bool {
-        !operation.is_hole()
-            && (self.indexes.contains(&operation.position.index)
-                || self.subjects.contains(operation.subject())
-                || self.subjects.contains(owning_subject(operation.subject())))
+        let has_subject = self.subjects.contains(operation.subject())
+            || self.subjects.contains(owning_subject(operation.subject()));
+        let is_in_filter = match &self.tags {
+            Some(tags) => tags.matches(operation.tags()) && (has_subject || self.subjects.is_empty()),
+            None => has_subject,
+        };
+        !operation.is_hole() && (is_in_filter || self.indexes.contains(&operation.position.index))
+    }
+
+    /// Whether it selects by more than indexes.
+    fn has_filter(&self) -> bool {
+        !self.subjects.is_empty() || self.tags.is_some()
     }
 
     /// Whether this is a hole whose hashes may depend on selected operations.
     pub(super) fn may_match_in(&self, hole: &ArchivedOperation) -> bool {
         let mut inside = self.indexes.range(hole.first_index()..=hole.position.index);
-        hole.is_hole() && (!self.subjects.is_empty() || inside.next().is_some())
+        hole.is_hole() && (self.has_filter() || inside.next().is_some())
     }
 
     /// Turns the selected operations into tombstones, and drops the blocks if they have any.
@@ -74,6 +87,7 @@ impl ArchiveRestore<'_> {
         let settings = self.settings_behind(&erasure.indexes).await?;
         erasure.indexes.extend(settings);
         let mut unmatched = erasure.subjects.clone();
+        let mut unmatched_tags: Vec<_> = erasure.tags.iter().flat_map(TagFilter::alternatives).collect();
         let mut count = 0;
         let mut hashes_from = erasure.indexes.first().copied().unwrap_or(u64::MAX);
         let mut has_holes = false;
@@ -86,6 +100,7 @@ impl ArchiveRestore<'_> {
             {
                 unmatched.remove(operation.subject());
                 unmatched.remove(owning_subject(operation.subject()));
+                unmatched_tags.retain(|wanted| !operation.tags().includes(*wanted));
                 count += 1;
                 hashes_from = hashes_from.min(operation.position.index);
             }
@@ -93,20 +108,38 @@ impl ArchiveRestore<'_> {
         };
         self.read(self.first..=self.target.index, None, &mut take).await?;
         let knows_all_subjects = self.first == 1 && self.plain.is_empty() && !has_holes;
-        if let Some(subject) = unmatched.first().filter(|_| knows_all_subjects) {
+        let unmatched_tags: Vec<_> = unmatched_tags
+            .into_iter()
+            .map(Tags::as_str)
+            .map(str::to_owned)
+            .collect();
+        if let Some(tags) = unmatched_tags.first().filter(|_| knows_all_subjects) {
             return Err(ArchiveError::permanent(format!(
-                "cannot erase the subject {subject:?}: no operation up to {} has it; give a whole subject, as 'raftctl archive read \
+                "cannot erase the tags {tags:?}: no selected operation up to {} has them; check them with 'raftctl archive read --from URL \
+                 --tags TAGS'",
+                self.target.index
+            )));
+        }
+        if let Some(subject) = unmatched.first().filter(|_| knows_all_subjects) {
+            let with_tags = if erasure.tags.is_some() {
+                " and the tags"
+            } else {
+                ""
+            };
+            return Err(ArchiveError::permanent(format!(
+                "cannot erase the subject {subject:?}: no operation up to {} has it{with_tags}; give a whole subject, as 'raftctl archive read \
                  --from URL -o json' prints it",
                 self.target.index
             )));
         }
-        if !knows_all_subjects && !erasure.subjects.is_empty() {
+        if !knows_all_subjects && erasure.has_filter() {
             hashes_from = 0;
         }
         self.consumers.iter_mut().for_each(consumers::clear_errors);
         self.erased = Some(RestoreErasureMatches {
             operations: count,
             unmatched: unmatched.into_iter().collect(),
+            unmatched_tags,
             hashes_from,
             erasure,
         });

@@ -17,7 +17,9 @@ use prost::encoding::encode_varint;
 use raftlog_chunk::record::{
     ChunkRecordError, get_attributes, get_bytes, get_number, put_attributes, put_bytes,
 };
-use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
+use raftlog_model::attributes::{
+    EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity, TagSet, Tags,
+};
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_model::submission::running_hash;
 use raftlog_proto::v1::LoggedOperation;
@@ -82,8 +84,9 @@ impl ArchivedOperation {
                 .map(|(name, value)| (name.as_str(), value.as_str()))
                 .collect();
             let headers = headers.iter().map(|(name, value)| (*name, *value));
+            let tags = TagSet::new(&logged.tags).map_err(|why| invalid(&why))?;
             attributes = Some(OperationAttributes {
-                envelope: EncodedSubjectAndHeaders::new(&logged.subject, headers)
+                envelope: EncodedSubjectAndHeaders::tagged(&logged.subject, tags.tags(), headers)
                     .and_then(|envelope| envelope.with_derived_id(&logged.derived_id))
                     .map_err(|why| invalid(&why))?,
                 time: UnixMicros(logged.time_micros),
@@ -125,6 +128,16 @@ impl ArchivedOperation {
         self.attributes.as_ref().map_or("", |own| own.envelope.subject())
     }
 
+    /// Its tags.
+    pub fn tags(&self) -> Tags<'_> {
+        self.attributes.as_ref().map_or_default(|own| own.envelope.tags())
+    }
+
+    /// Whether it has tags, or is an erasure by tags.
+    pub(crate) fn uses_tags(&self) -> bool {
+        !self.tags().is_empty() || self.erasure().is_some_and(|erasure| erasure.tags.is_some())
+    }
+
     /// The erasure, if this is an `$erase` operation.
     pub(crate) fn erasure(&self) -> Option<ErasureSelection> {
         if !self.attributes.as_ref()?.envelope.has_subject(ERASE_SUBJECT) {
@@ -140,6 +153,7 @@ impl ArchivedOperation {
             && mask.selects_operation(
                 OperationIndex(self.position.index),
                 self.subject(),
+                self.tags(),
                 time,
                 &self.data,
             )
@@ -278,7 +292,7 @@ impl From<ArchivedOperation> for LoggedOperation {
             resume_token: String::new(),
             erased: operation.is_erased,
             expired_operations: operation.expired_operations,
-            tags: Default::default(),
+            tags: attributes.envelope.tags().to_vec(),
         }
     }
 }
@@ -324,6 +338,7 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[ArchivedOpera
         log_times: log_times(operations),
         has_expiry_record: operations.iter().any(|it| it.expiry_record().is_some()),
         has_schedules: operations.iter().any(ArchivedOperation::is_of_schedule),
+        has_tags: operations.iter().any(ArchivedOperation::uses_tags),
         encoding: if operations.iter().any(ArchivedOperation::has_many_headers) {
             SegmentEncoding::ManyHeaders
         } else {

@@ -9,6 +9,7 @@ fn erasure(subjects: &[&str], indexes: &[u64]) -> RestoreErasureSelection {
     RestoreErasureSelection {
         subjects: subjects.iter().map(ToString::to_string).collect(),
         indexes: indexes.iter().copied().collect(),
+        tags: None,
     }
 }
 

@@ -16,6 +16,7 @@ mod outputs;
 mod repairs;
 mod rules;
 mod schedules;
+mod tags;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -32,7 +32,11 @@ fn erasure(subjects: &[&str], indexes: &[u64]) -> ErasureSelection {
 
 fn erase(cluster: &mut MockArchiveSource, erasure: &ErasureSelection) {
     for operation in &mut cluster.log {
-        if erasure.selects(OperationIndex(operation.position.index), operation.subject()) {
+        if erasure.selects(
+            OperationIndex(operation.position.index),
+            operation.subject(),
+            operation.tags(),
+        ) {
             operation.erase();
         }
     }

@@ -63,6 +63,7 @@ async fn a_restore_erases_the_schedules_of_a_subject_and_of_a_fired_operation() 
     let erasure = RestoreErasureSelection {
         subjects: ["o".to_owned()].into(),
         indexes: [6].into(),
+        tags: None,
     };
     restore.erase(erasure).await.unwrap();
     restore.plan_schedules(NOW).await.unwrap();

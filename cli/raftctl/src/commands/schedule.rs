@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::{
     cluster::replicators,
     operation::{attributes, schedule::PendingScheduleView},
-    settings::{common::CommandContext, flags},
+    settings::{common::CommandContext, flags, tags::TagFlags},
     terminal::{
         failure::CliError,
         output::{BufferedStdout, RecordPrinter},
@@ -71,6 +71,8 @@ struct SetScheduleArgs {
     /// Header of the operation; can be repeated. A name consists of a-z, 0-9 and -
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = flags::header)]
     headers: Vec<(String, String)>,
+    #[command(flatten)]
+    tags: TagFlags,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -141,12 +143,15 @@ impl SetScheduleArgs {
         if names.len() < self.headers.len() {
             return Err(CliError::usage("a --header is given twice: give each name once"));
         }
+        let tags = self.tags.set()?;
         let data = if self.operation == "-" {
             tokio::task::block_in_place(read_standard_input)?
         } else {
             self.operation.as_bytes().to_vec()
         };
-        let operation = NewOperation::new(data).subject(&self.schedule.subject);
+        let operation = NewOperation::new(data)
+            .subject(&self.schedule.subject)
+            .tags(tags.tags().iter());
         Ok(self.headers.iter().fold(operation, |operation, (name, value)| {
             operation.header(name, value)
         }))

@@ -6,15 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use raftlog_model::attributes::Tags;
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::ErasureMask;
 use raftlog_replicate_log::schedule::ScheduleKey;
 
+#[derive(Debug)]
+struct PendingSetting {
+    key: ScheduleKey,
+    /// The bytes of its [`Tags`].
+    tags: Box<[u8]>,
+}
+
 /// The pending schedules among the operations that it was given.
 #[derive(Debug, Default)]
 pub(super) struct PendingScheduleSettings {
-    by_subject: BTreeMap<Box<str>, ScheduleKey>,
+    by_subject: BTreeMap<Box<str>, PendingSetting>,
     /// The indexes in `by_subject`.
     indexes: BTreeSet<OperationIndex>,
 }
@@ -27,21 +35,31 @@ impl PendingScheduleSettings {
             return;
         }
         if let Some(replaced) = self.by_subject.remove(operation.subject()) {
-            self.indexes.remove(&replaced.index);
+            self.indexes.remove(&replaced.key.index);
         }
-        if let Some(setting) = ScheduleKey::of(operation) {
-            self.by_subject.insert(operation.subject().into(), setting);
-            self.indexes.insert(setting.index);
+        if let Some(key) = ScheduleKey::of(operation) {
+            let tags = operation.tags().as_bytes().into();
+            self.by_subject
+                .insert(operation.subject().into(), PendingSetting { key, tags });
+            self.indexes.insert(key.index);
         }
     }
 
     /// An erased setting never fires. The time of its key is the later of the two that an erasure compares.
     pub(super) fn forget_erased(&mut self, mask: &ErasureMask) {
-        let erased = self.by_subject.extract_if(.., |subject, setting| {
-            mask.selects_operation(setting.index, subject, setting.time, &Bytes::new())
-        });
+        let erased = self
+            .by_subject
+            .extract_if(.., |subject, PendingSetting { key, tags }| {
+                mask.selects_operation(
+                    key.index,
+                    subject,
+                    Tags::from_stored(tags),
+                    key.time,
+                    &Bytes::new(),
+                )
+            });
         for (_, setting) in erased {
-            self.indexes.remove(&setting.index);
+            self.indexes.remove(&setting.key.index);
         }
     }
 

@@ -1,9 +1,11 @@
-//! Many erasures at once. The cost for an operation does not grow with the erasures that name other subjects.
+//! Many erasures at once. The cost for an operation does not grow with the erasures that name other subjects or tags.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use raftlog_model::attributes::{TagFilter, Tags};
 use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
@@ -27,6 +29,8 @@ pub struct ErasureMask {
     subjects: ErasedRanges,
     prefixes: ErasedRanges,
     prefix_lengths: BTreeSet<usize>,
+    /// The erasures with tags, each under one tag of each of its alternatives.
+    tagged: BTreeMap<Box<[u8]>, Vec<Arc<ErasureSelection>>>,
     /// Each is erased if its operation is from before that time.
     indexes: BTreeMap<OperationIndex, UnixMicros>,
     /// No later operation is selected.
@@ -36,9 +40,13 @@ pub struct ErasureMask {
 impl ErasureMask {
     /// Adds an erasure.
     pub fn add(&mut self, erasure: &ErasureSelection) {
+        self.through = self.through.max(*erasure.range().end());
+        if erasure.tags.is_some() {
+            return self.add_tagged(&Arc::new(erasure.clone()));
+        }
         let range = ErasedRange {
             indexes: erasure.range(),
-            before: UnixMicros(erasure.before.unwrap_or(u64::MAX)),
+            before: time_limit_of(erasure),
         };
         for subject in &erasure.subjects {
             self.subjects
@@ -58,7 +66,17 @@ impl ErasureMask {
             let before = self.indexes.entry(index).or_default();
             *before = range.before.max(*before);
         }
-        self.through = self.through.max(*range.indexes.end());
+    }
+
+    /// Chooses the tags with the fewest erasures, because many may share one, such as that of a type.
+    fn add_tagged(&mut self, erasure: &Arc<ErasureSelection>) {
+        for alternative in erasure.tags.iter().flat_map(TagFilter::alternatives) {
+            let rarest = alternative
+                .keys()
+                .min_by_key(|tag| self.tagged.get(*tag).map_or(0, Vec::len));
+            let erasures = self.tagged.entry(rarest.unwrap_or_default().into()).or_default();
+            erasures.push(Arc::clone(erasure));
+        }
     }
 
     /// No later operation is selected.
@@ -67,8 +85,8 @@ impl ErasureMask {
     }
 
     /// See [`ErasureSelection::selects`].
-    pub fn selects(&self, index: OperationIndex, subject: &str) -> bool {
-        self.selects_at(index, subject, UnixMicros(0))
+    pub fn selects(&self, index: OperationIndex, subject: &str, tags: Tags<'_>) -> bool {
+        self.selects_at(index, subject, tags, UnixMicros(0))
     }
 
     /// Whether it selects the operation with these parts. The setting of a schedule has to be old enough by its due time too.
@@ -76,17 +94,22 @@ impl ErasureMask {
         &self,
         index: OperationIndex,
         subject: &str,
+        tags: Tags<'_>,
         time: UnixMicros,
         data: &Bytes,
     ) -> bool {
-        self.selects_at(index, subject, time)
-            && due_time_of(subject, time, data).is_none_or(|due| self.selects_at(index, subject, due))
+        self.selects_at(index, subject, tags, time)
+            && due_time_of(subject, time, data).is_none_or(|due| self.selects_at(index, subject, tags, due))
     }
 
-    fn selects_at(&self, index: OperationIndex, subject: &str, time: UnixMicros) -> bool {
-        let subject = owning_subject(subject);
+    fn selects_at(&self, index: OperationIndex, subject: &str, tags: Tags<'_>, time: UnixMicros) -> bool {
         // An operation may have the highest time, and an erasure without a time still selects it.
         let time = time.min(UnixMicros(u64::MAX - 1));
+        let mut tagged = tags.keys().filter_map(|tag| self.tagged.get(tag)).flatten();
+        if tagged.any(|erasure| time < time_limit_of(erasure) && erasure.selects(index, subject, tags)) {
+            return true;
+        }
+        let subject = owning_subject(subject);
         let beginnings = self
             .prefix_lengths
             .iter()
@@ -105,7 +128,14 @@ impl ErasureMask {
         for operation in operations.iter_mut().take_while(|it| it.index <= self.through) {
             let has_data = !operation.is_erased && !operation.is_hole();
             let time = operation.attributes.as_ref().map_or(UnixMicros(0), |it| it.time);
-            if has_data && self.selects_operation(operation.index, operation.subject(), time, &operation.data)
+            if has_data
+                && self.selects_operation(
+                    operation.index,
+                    operation.subject(),
+                    operation.tags(),
+                    time,
+                    &operation.data,
+                )
             {
                 operation.erase();
                 has_changed = true;
@@ -113,6 +143,10 @@ impl ErasureMask {
         }
         has_changed
     }
+}
+
+fn time_limit_of(erasure: &ErasureSelection) -> UnixMicros {
+    UnixMicros(erasure.before.unwrap_or(u64::MAX))
 }
 
 impl<'a> FromIterator<&'a ErasureSelection> for ErasureMask {

@@ -1,5 +1,6 @@
 //! An *erasure* is an operation with the subject `$erase`, whose data select earlier operations. Replicators and archives replace these by
-//! *tombstones*. A tombstone has the data `erased` and the header `erased: true`, and keeps everything else, also the hashes.
+//! *tombstones*. A tombstone has the data `erased` and the header `erased: true`, and keeps everything else, also the tags and
+//! the hashes.
 
 mod mask;
 mod schedules;
@@ -12,12 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_model::attributes::{
-    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes, OperationFilter, before_wildcard,
-    check_subject, meant_prefix,
+    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, InvalidTags, OperationAttributes, OperationFilter,
+    TagFilter, Tags, before_wildcard, check_subject, meant_prefix,
 };
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::{ERASURE_ENTRIES_MAX, v1};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
 use crate::LogOperation;
@@ -37,6 +38,7 @@ pub const PENDING_MAX: u64 = 10_000;
 const RESERVED_PREFIX: char = '$';
 
 /// The data of an `$erase` operation. It selects the operations from `from` to `through` that match a subject, a prefix or an index.
+/// With tags, it selects those that match the tags, and also a subject or prefix if it has any.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ErasureSelection {
     /// Exact subjects.
@@ -45,6 +47,10 @@ pub struct ErasureSelection {
     pub prefixes: BTreeSet<String>,
     /// Single operations.
     pub indexes: BTreeSet<u64>,
+    /// Tags, which exclude indexes. Unlike in a filter, the setting of a schedule matches by those of its future operation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(serialize_with = "serialize_tags", deserialize_with = "deserialize_tags")]
+    pub tags: Option<TagFilter>,
     /// The first index of the range. It is above `through` if nothing has matched.
     pub from: u64,
     /// The last index of the range, which is before the erasure itself.
@@ -55,11 +61,20 @@ pub struct ErasureSelection {
     pub before: Option<u64>,
 }
 
+#[expect(clippy::ref_option, reason = "serde passes a reference to the field")]
+fn serialize_tags<S: Serializer>(tags: &Option<TagFilter>, serializer: S) -> Result<S::Ok, S::Error> {
+    tags.as_ref().map(TagFilter::to_lists).serialize(serializer)
+}
+
+fn deserialize_tags<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TagFilter>, D::Error> {
+    TagFilter::of_lists(&Vec::<Vec<String>>::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+}
+
 /// Why a selection is rejected. The texts do not quote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the texts describe the variants")]
 pub enum InvalidErasure {
-    #[error("the selection is empty: give a subject, a prefix or an index")]
+    #[error("the selection is empty: give a subject, a prefix, an index or tags")]
     Empty,
     #[error(
         "the selection has {0} subjects, prefixes and indexes: give at most {ERASURE_ENTRIES_MAX} in one erasure"
@@ -73,6 +88,12 @@ pub enum InvalidErasure {
     Reserved,
     #[error("the index {index} is not between 1 and {through}, where the erasure ends: check the index")]
     Index { index: u64, through: u64 },
+    #[error(transparent)]
+    Tags(#[from] InvalidTags),
+    #[error("the selection has both tags and indexes: erase the indexes separately")]
+    TagsWithIndexes,
+    #[error("the selection has subjects or prefixes beside the field tagged: move them into that field")]
+    BesideTagged,
 }
 
 /// A subject or prefix of a selection that resembles another prefix. It is a slip if only that one matches.
@@ -89,12 +110,14 @@ pub struct ErasurePattern {
 impl ErasureSelection {
     /// Checks the selection of a request. The range begins with the first operation.
     pub fn from_request(request: &v1::EraseRequest) -> Result<Self, InvalidErasure> {
-        match request.subjects.len() + request.prefixes.len() + request.indexes.len() {
-            0 => return Err(InvalidErasure::Empty),
-            1..=ERASURE_ENTRIES_MAX => {}
+        let tags = tags_of(request)?;
+        let (subjects, prefixes) = subjects_and_prefixes(request);
+        match subjects.len() + prefixes.len() + request.indexes.len() {
+            0 if tags.is_none() => return Err(InvalidErasure::Empty),
+            0..=ERASURE_ENTRIES_MAX => {}
             count => return Err(InvalidErasure::TooMany(count)),
         }
-        for text in request.subjects.iter().chain(&request.prefixes) {
+        for text in subjects.iter().chain(prefixes) {
             check_subject(text)?;
             if text.is_empty() {
                 return Err(InvalidErasure::EmptyText);
@@ -112,9 +135,10 @@ impl ErasureSelection {
             return Err(InvalidErasure::Index { index, through });
         }
         Ok(Self {
-            subjects: request.subjects.iter().cloned().collect(),
-            prefixes: request.prefixes.iter().cloned().collect(),
+            subjects: subjects.iter().cloned().collect(),
+            prefixes: prefixes.iter().cloned().collect(),
             indexes: request.indexes.iter().copied().collect(),
+            tags,
             from: 1,
             through,
             before: None,
@@ -165,23 +189,51 @@ impl ErasureSelection {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
     }
 
-    /// The filter for its subjects and prefixes, if it has any.
+    /// The filter for its subjects, prefixes and tags, if it has any.
     pub fn filter(&self) -> Option<OperationFilter> {
-        self.has_subjects_or_prefixes()
-            .then(|| OperationFilter::of(self.subjects.iter(), self.prefixes.iter()))
+        let subjects = self
+            .has_subjects_or_prefixes()
+            .then(|| OperationFilter::of(self.subjects.iter(), self.prefixes.iter()));
+        OperationFilter::tagged(subjects, self.tags.clone())
     }
 
     /// Like [`ErasureSelection::filter`], and also for at least the schedules of those subjects.
     pub fn filter_with_schedules(&self) -> Option<OperationFilter> {
         let of_schedules: Vec<_> = self.schedule_prefixes().collect();
-        self.has_subjects_or_prefixes()
-            .then(|| OperationFilter::of(self.subjects.iter(), self.prefixes.iter().chain(&of_schedules)))
+        let subjects = self
+            .has_subjects_or_prefixes()
+            .then(|| OperationFilter::of(self.subjects.iter(), self.prefixes.iter().chain(&of_schedules)));
+        OperationFilter::tagged(subjects, self.tags.clone()).map(OperationFilter::including_settings)
     }
 
-    /// Whether it selects the operations of this subject, as far as they are in its range. A schedule counts as its owning subject.
+    /// Whether it selects by more than indexes.
+    pub fn has_filter(&self) -> bool {
+        self.has_subjects_or_prefixes() || self.tags.is_some()
+    }
+
+    /// Whether it has tags, and neither subjects nor prefixes.
+    pub fn has_only_tags(&self) -> bool {
+        self.tags.is_some() && !self.has_subjects_or_prefixes()
+    }
+
+    /// The number of its subjects, prefixes, indexes and alternatives of tags.
+    pub fn entries(&self) -> usize {
+        let alternatives = self.tags.as_ref().map_or(0, |tags| tags.alternatives().len());
+        self.subjects.len() + self.prefixes.len() + self.indexes.len() + alternatives
+    }
+
+    /// Whether it selects the operations of this subject, as far as they are in its range and [have its tags](Self::admits_tags). A schedule
+    /// counts as its owning subject.
     pub fn matches_subject(&self, subject: &str) -> bool {
         let subject = owning_subject(subject);
-        self.subjects.contains(subject) || self.prefixes.iter().any(|prefix| subject.starts_with(prefix))
+        self.has_only_tags()
+            || self.subjects.contains(subject)
+            || self.prefixes.iter().any(|prefix| subject.starts_with(prefix))
+    }
+
+    /// Whether an operation with these tags can be selected.
+    pub fn admits_tags(&self, tags: Tags<'_>) -> bool {
+        self.tags.as_ref().is_none_or(|wanted| wanted.matches(tags))
     }
 
     /// Its subjects and prefixes that resemble a prefix which it does not select.
@@ -216,8 +268,11 @@ impl ErasureSelection {
             .collect()
     }
 
-    /// Whether its subjects or prefixes overlap a prefix that has ever expired.
+    /// Whether its subjects or prefixes overlap a prefix that has ever expired. Tags alone overlap every prefix.
     pub fn overlaps_expired(&self, cutoffs: &ExpiryCutoffs) -> bool {
+        if self.has_only_tags() {
+            return cutoffs.highest().0 > 0;
+        }
         let of_subjects = self.subjects.iter().map(|it| cutoffs.of_subject(it));
         let of_prefixes = self.prefixes.iter().map(|it| cutoffs.highest_overlapping(it));
         let of_schedules = self
@@ -230,10 +285,10 @@ impl ErasureSelection {
     }
 
     /// Whether it selects this operation, provided that the operation is old enough.
-    pub fn selects(&self, index: OperationIndex, subject: &str) -> bool {
+    pub fn selects(&self, index: OperationIndex, subject: &str, tags: Tags<'_>) -> bool {
         self.range().contains(&index)
             && !owning_subject(subject).starts_with(RESERVED_PREFIX)
-            && (self.indexes.contains(&index.0) || self.matches_subject(subject))
+            && (self.indexes.contains(&index.0) || self.matches_subject(subject) && self.admits_tags(tags))
     }
 
     /// Whether it selects one of the operations from `first` to `last` by its index.
@@ -242,10 +297,33 @@ impl ErasureSelection {
         next.is_some_and(|next| *next <= self.through.min(last.0))
     }
 
-    /// Whether it may select one of the operations from `first` to `last`, whatever their subjects are.
+    /// Whether it may select one of the operations from `first` to `last`, whatever their subjects and tags are.
     pub fn may_select_in(&self, first: OperationIndex, last: OperationIndex) -> bool {
         let overlaps = self.from.max(first.0) <= self.through.min(last.0);
-        overlaps && self.has_subjects_or_prefixes() || self.has_index_in(first, last)
+        overlaps && self.has_filter() || self.has_index_in(first, last)
+    }
+}
+
+/// The checked tags of a request, if it has the field for them.
+fn tags_of(request: &v1::EraseRequest) -> Result<Option<TagFilter>, InvalidErasure> {
+    let Some(tagged) = &request.tagged else {
+        return Ok(None);
+    };
+    if !request.indexes.is_empty() {
+        return Err(InvalidErasure::TagsWithIndexes);
+    }
+    if !request.subjects.is_empty() || !request.prefixes.is_empty() {
+        return Err(InvalidErasure::BesideTagged);
+    }
+    // Without any tag, the request would erase all operations of its subjects.
+    let tags = TagFilter::parse(&tagged.tags)?.ok_or(InvalidTags::EmptyAlternative)?;
+    Ok(Some(tags))
+}
+
+fn subjects_and_prefixes(request: &v1::EraseRequest) -> (&[String], &[String]) {
+    match &request.tagged {
+        Some(tagged) => (&tagged.subjects, &tagged.prefixes),
+        None => (&request.subjects, &request.prefixes),
     }
 }
 
@@ -254,7 +332,8 @@ pub fn check_slips(request: &v1::EraseRequest, now: Duration) -> Result<(), Prob
     if request.force {
         return Ok(());
     }
-    for prefix in &request.prefixes {
+    let (_, prefixes) = subjects_and_prefixes(request);
+    for prefix in prefixes {
         slips::check_prefix(prefix)?;
     }
     // A client that extends a range over imports with the highest time has to have searched for them itself. The range of a dry run that has
@@ -274,16 +353,17 @@ pub fn time_limit(request: &v1::EraseRequest) -> Option<u64> {
     request.before_micros.filter(|time| *time < u64::MAX)
 }
 
-/// The envelope of a tombstone with this valid subject.
-pub fn tombstone_envelope(subject: &str) -> EncodedSubjectAndHeaders {
-    EncodedSubjectAndHeaders::new(subject, [TOMBSTONE_HEADER]).expect("the subject is that of an envelope")
+/// The envelope of a tombstone with this valid subject. It keeps the tags, so that all members decide conditions alike.
+pub fn tombstone_envelope(subject: &str, tags: Tags<'_>) -> EncodedSubjectAndHeaders {
+    EncodedSubjectAndHeaders::tagged(subject, tags, [TOMBSTONE_HEADER])
+        .expect("the subject is that of an envelope")
 }
 
 /// Replaces the data and the headers of an operation by those of a tombstone.
 pub fn make_tombstone(data: &mut Bytes, attributes: Option<&mut OperationAttributes>) {
     *data = Bytes::from_static(TOMBSTONE_DATA);
     if let Some(attributes) = attributes {
-        attributes.envelope = tombstone_envelope(attributes.envelope.subject());
+        attributes.envelope = tombstone_envelope(attributes.envelope.subject(), attributes.envelope.tags());
     }
 }
 

@@ -1,5 +1,6 @@
 //! A setting and its fired operation have the same data. The marker of the firing leads an erasure from each to the other.
 
+use raftlog_model::attributes::OperationFilter;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::SUBJECT_BYTES_MAX;
 
@@ -9,6 +10,7 @@ use crate::schedule::{SCHEDULE_PREFIX, ScheduleRecord, ScheduleSubject};
 
 impl ErasureSelection {
     /// Prefixes that cover the schedules of its subjects and prefixes. They may cover others too, such as those of `S#x` for the subject `S`.
+    /// Tags alone may select the settings of any schedule.
     pub fn schedule_prefixes(&self) -> impl Iterator<Item = String> {
         let of_subjects = self
             .subjects
@@ -20,7 +22,14 @@ impl ErasureSelection {
             .map(|prefix| format!("{SCHEDULE_PREFIX}{prefix}"));
         of_subjects
             .chain(of_prefixes)
+            .chain(self.has_only_tags().then(|| SCHEDULE_PREFIX.to_owned()))
             .filter(|prefix| prefix.len() <= SUBJECT_BYTES_MAX)
+    }
+
+    /// The filter for its [schedules](Self::schedule_prefixes), if it has any. With tags, only settings match.
+    pub fn schedule_filter(&self) -> Option<OperationFilter> {
+        let schedules = OperationFilter::of_prefixes(&self.schedule_prefixes().collect::<Vec<_>>())?;
+        OperationFilter::tagged(Some(schedules), self.tags.clone()).map(OperationFilter::including_settings)
     }
 
     /// The setting of a firing, if the erasure has the index of its marker or of its operation. A marker must not be erased alone, since no
@@ -31,8 +40,9 @@ impl ErasureSelection {
             .then_some(setting)
     }
 
-    /// The setting of a firing after the range, if the erasure selects that setting, provided that it was due early enough. `from` does not
-    /// count, because a repeated erasure begins after its predecessor, which may have been interrupted.
+    /// The setting of a firing after the range, if the erasure selects that setting, provided that it was due early enough, and has the
+    /// erasure's tags, which no marker shows. `from` does not count, because a repeated erasure begins after its predecessor, which may have
+    /// been interrupted.
     pub fn setting_fired_late(&self, marker: &LogOperation) -> Option<OperationIndex> {
         let setting = ScheduleRecord::of(marker)?.fired_setting()?;
         let spans_end = setting.0 <= self.through && self.through <= marker.index.0;

@@ -1,3 +1,4 @@
+use raftlog_model::attributes::TagSet;
 use raftlog_time::UnixMicros;
 
 use super::*;
@@ -105,12 +106,12 @@ fn mask_and_erasure_select_only_matches_in_the_range() {
         (5, "$schedule-cursor", false),
     ] {
         assert_eq!(
-            erasure.selects(OperationIndex(index), subject),
+            erasure.selects(OperationIndex(index), subject, Tags::default()),
             expected,
             "{index} {subject}"
         );
         assert_eq!(
-            mask.selects(OperationIndex(index), subject),
+            mask.selects(OperationIndex(index), subject, Tags::default()),
             expected,
             "{index} {subject}"
         );
@@ -141,8 +142,13 @@ fn a_time_spares_settings_that_are_due_after_it() {
         ("$schedule/a#n", 100, "{\"at_micros\":1}\nx", false),
         ("a", 50, "{\"after_micros\":50}\nx", true),
     ] {
-        let is_selected =
-            mask.selects_operation(OperationIndex(1), subject, UnixMicros(time), &Bytes::from(data));
+        let is_selected = mask.selects_operation(
+            OperationIndex(1),
+            subject,
+            Tags::default(),
+            UnixMicros(time),
+            &Bytes::from(data),
+        );
         assert_eq!(is_selected, expected, "{subject} {data}");
     }
 }
@@ -154,4 +160,92 @@ fn expired_schedules_count_as_expired_operations_of_their_subject() {
         let erasure = ErasureSelection::from_request(&request(&[subject], &[], &[])).unwrap();
         assert_eq!(erasure.overlaps_expired(&cutoffs), expected);
     }
+}
+
+fn tagged(tags: &[&str], subjects: &[&str], prefixes: &[&str]) -> v1::EraseRequest {
+    let texts = |texts: &[&str]| texts.iter().map(ToString::to_string).collect();
+    v1::EraseRequest {
+        tagged: Some(v1::TaggedErasureSelection {
+            tags: texts(tags),
+            subjects: texts(subjects),
+            prefixes: texts(prefixes),
+        }),
+        ..request(&[], &[], &[])
+    }
+}
+
+#[test]
+fn tags_narrow_subjects_and_prefixes_and_select_settings() {
+    let alone = tagged(&["a,b", "c"], &[], &[]);
+    let narrowing = tagged(&["a,b", "c"], &["s"], &["p/"]);
+    for (index, subject, tags, by_alone, by_narrowing) in [
+        (1, "s", "a,b,x", true, true),
+        (9, "p/1", "c", true, true),
+        (10, "s", "c", false, false),
+        (1, "s", "a", false, false),
+        (1, "s", "", false, false),
+        (1, "other", "c", true, false),
+        (1, "", "c", true, false),
+        (1, "$schedule/s#n", "c", true, true),
+        (1, "$schedule/s#x#n", "c", true, false),
+        (1, "$schedule/s#n", "", false, false),
+    ] {
+        let set = TagSet::new(tags.split_terminator(',')).unwrap();
+        for (request, expected) in [(&alone, by_alone), (&narrowing, by_narrowing)] {
+            let erasure = ErasureSelection::from_request(request).unwrap();
+            let mask = ErasureMask::from_iter([&erasure]);
+            let index = OperationIndex(index);
+            let found = (
+                erasure.selects(index, subject, set.tags()),
+                mask.selects(index, subject, set.tags()),
+            );
+            assert_eq!(
+                found,
+                (expected, expected),
+                "{index} {subject} {tags} {request:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn erasure_by_tags_has_them_in_its_data_and_obeys_its_time() {
+    let mut erasure = ErasureSelection::from_request(&tagged(&["c", "b,a"], &[], &[])).unwrap();
+    let (_, data) = erasure.encode();
+    assert_eq!(
+        data,
+        r#"{"subjects":[],"prefixes":[],"indexes":[],"tags":[["a","b"],["c"]],"from":1,"through":9}"#
+    );
+    assert_eq!(
+        ErasureSelection::decode(OperationIndex(10), &data).as_ref(),
+        Some(&erasure)
+    );
+    assert!(erasure.may_select_in(OperationIndex(9), OperationIndex(20)));
+    assert!(erasure.overlaps_expired(&ExpiryCutoffs::from_iter([("j/", OperationIndex(1))])));
+    assert!(!erasure.overlaps_expired(&ExpiryCutoffs::new()));
+
+    erasure.before = Some(100);
+    let mask = ErasureMask::from_iter([&erasure]);
+    let set = TagSet::parse("c").unwrap();
+    let selects = |time| mask.selects_operation(OperationIndex(1), "s", set.tags(), UnixMicros(time), &data);
+    assert_eq!([selects(99), selects(100)], [true, false]);
+}
+
+#[test]
+fn bad_selections_with_tags_are_refused() {
+    use InvalidErasure::{BesideTagged, Reserved, TagsWithIndexes};
+    let beside = |others| v1::EraseRequest {
+        tagged: tagged(&["a"], &[], &[]).tagged,
+        ..others
+    };
+    for (request, expected) in [
+        (tagged(&[], &["s"], &[]), InvalidTags::EmptyAlternative.into()),
+        (tagged(&["a,"], &[], &[]), InvalidTags::Tag.into()),
+        (tagged(&["a"], &[], &["$"]), Reserved),
+        (beside(request(&[], &[], &[1])), TagsWithIndexes),
+        (beside(request(&["s"], &[], &[])), BesideTagged),
+    ] {
+        assert_eq!(ErasureSelection::from_request(&request), Err(expected));
+    }
+    assert!(check_slips(&tagged(&["a"], &[], &["customers/7"]), Duration::ZERO).is_err());
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftlog_model::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes};
+use raftlog_model::attributes::{
+    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes, Tags,
+};
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::submission::SubmissionOperations;
 
@@ -49,7 +51,7 @@ fn fired_operations(
         .headers
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()));
-    let fired = fired_envelope(target, wrapped.chain(envelope.headers()), index)?;
+    let fired = fired_envelope(target, envelope.tags(), wrapped.chain(envelope.headers()), index)?;
     // The index alone would not do, because a restored cluster uses it again for another setting.
     let fired = fired.with_derived_id(&format!("{index}-{}-fired", attributes.time.0))?;
     let record = ScheduleRecord::Fired {
@@ -60,6 +62,7 @@ fn fired_operations(
     Ok(SubmissionOperations::new(&operations)?)
 }
 
+/// A marker has no tags.
 fn marker(setting: &EncodedSubjectAndHeaders, record: &ScheduleRecord) -> (EncodedSubjectAndHeaders, Bytes) {
     let envelope = EncodedSubjectAndHeaders::new(setting.subject(), []);
     (
@@ -77,6 +80,7 @@ pub(super) fn target_subject(schedule: &str) -> Result<&str, InvalidSchedule> {
 /// The envelope of the operation that the setting at this index fires.
 pub(super) fn fired_envelope<'a>(
     subject: &str,
+    tags: Tags<'_>,
     headers: impl Iterator<Item = (&'a str, &'a str)>,
     setting: OperationIndex,
 ) -> Result<EncodedSubjectAndHeaders, InvalidSchedule> {
@@ -87,7 +91,7 @@ pub(super) fn fired_envelope<'a>(
     }
     sorted.insert(SCHEDULED_BY_HEADER, &index);
     let headers = sorted.iter().map(|(name, value)| (*name, *value));
-    EncodedSubjectAndHeaders::new(subject, headers).map_err(|why| match why {
+    EncodedSubjectAndHeaders::tagged(subject, tags, headers).map_err(|why| match why {
         InvalidSubjectOrHeaders::HeadersSize => InvalidSchedule::HeadersSize,
         other => other.into(),
     })

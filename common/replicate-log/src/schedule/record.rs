@@ -40,7 +40,8 @@ pub struct ScheduleCursor {
 pub struct ScheduleSetting {
     /// A delay is stored as such, so that a retry has the same bytes.
     pub time: ScheduleTime,
-    /// The future headers. The trace context is in the headers of the setting itself, where the comparison of retries ignores it.
+    /// The future headers. The trace context is in the headers of the setting itself, where the comparison of retries ignores it. The
+    /// future tags are those of the setting, which keeps them as a tombstone.
     pub headers: BTreeMap<String, String>,
     /// The future data.
     pub data: Bytes,

@@ -2,7 +2,9 @@
 //! a client can store neither the marker of a firing nor a cursor.
 
 use bytes::Bytes;
-use raftlog_model::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, TRACE_HEADERS};
+use raftlog_model::attributes::{
+    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, TAGS_HEADER, TRACE_HEADERS, TagSet,
+};
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::submission::InvalidSubmissionOperations;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
@@ -35,6 +37,8 @@ pub enum InvalidSchedule {
     TooDistant,
     #[error("the cancellation of a schedule has no headers: leave them out")]
     CancellationWithHeaders,
+    #[error("the cancellation of a schedule has no tags: leave them out")]
+    CancellationWithTags,
     #[error(
         "a scheduled operation has at most 32 headers and 4 KiB of names and values, including 32 bytes for scheduled-by: give \
          fewer or shorter headers"
@@ -47,7 +51,7 @@ pub enum InvalidSchedule {
 /// A client's setting or cancellation in its stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckedScheduleOperation {
-    /// The subject of the schedule, and the trace context.
+    /// The subject of the schedule, the future tags, and the trace context.
     pub envelope: EncodedSubjectAndHeaders,
     /// An encoded [`ScheduleRecord`].
     pub data: Bytes,
@@ -59,18 +63,28 @@ impl CheckedScheduleOperation {
     /// Accepts a setting only if its firing will fit all limits, whatever index it gets.
     pub fn new(operation: &v1::NewOperation, now: UnixMicros) -> Result<Self, InvalidSchedule> {
         let target = target_subject(&operation.subject)?;
+        let tags = operation.headers.get(TAGS_HEADER).map(|text| TagSet::parse(text));
+        let tags = tags
+            .transpose()
+            .map_err(InvalidSubjectOrHeaders::from)?
+            .unwrap_or_default();
+        let tags = tags.tags();
         let given = operation
             .headers
             .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()));
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .filter(|(name, _)| *name != TAGS_HEADER);
         let trace_context = given.clone().filter(|(name, _)| TRACE_HEADERS.contains(name));
         let mut others = given.clone().filter(|(name, _)| !TRACE_HEADERS.contains(name));
-        let envelope = EncodedSubjectAndHeaders::new(&operation.subject, trace_context)?;
+        let envelope = EncodedSubjectAndHeaders::tagged(&operation.subject, tags, trace_context)?;
         let setting = match ScheduleRecord::parse(&operation.data)? {
             ScheduleRecord::Setting(setting) if setting.headers.is_empty() => setting,
             ScheduleRecord::Cancelled => {
                 if others.next().is_some() {
                     return Err(InvalidSchedule::CancellationWithHeaders);
+                }
+                if !tags.is_empty() {
+                    return Err(InvalidSchedule::CancellationWithTags);
                 }
                 let data = ScheduleRecord::Cancelled.encode();
                 return Ok(Self {
@@ -89,7 +103,7 @@ impl CheckedScheduleOperation {
         if setting.due_time(now) > now + SCHEDULE_AHEAD_MAX {
             return Err(InvalidSchedule::TooDistant);
         }
-        let fired = fired_envelope(target, given, OperationIndex::MAX)?;
+        let fired = fired_envelope(target, tags, given, OperationIndex::MAX)?;
         let marker_bytes = operation.subject.len() + FIRED_MARKER_BYTES_MAX;
         let firing_bytes = marker_bytes + fired.text_bytes() + setting.data.len();
         let time = Some(setting.time);

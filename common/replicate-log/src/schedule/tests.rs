@@ -180,3 +180,46 @@ fn a_setting_that_cannot_fire_gets_a_marker_with_the_reason() {
     };
     assert_eq!(records.collect::<Vec<_>>(), [Some(expected)]);
 }
+
+fn tags_header(tags: &str) -> BTreeMap<String, String> {
+    [("$tags".to_owned(), tags.to_owned())].into()
+}
+
+#[test]
+fn a_setting_and_its_fired_operation_have_the_tags_and_the_marker_has_none() {
+    let stored = stored_operation(&SCHEDULE.setting(SOON, b"x", tags_header("b,a")), NOW).unwrap();
+    assert_eq!(stored.1, "{\"after_micros\":5}\nx");
+    let mut setting = logged(7, stored);
+    let firing = firing_of(&setting, None).unwrap();
+    let tags = firing
+        .operations
+        .iter()
+        .map(|(envelope, _)| envelope.tags().to_vec());
+    assert_eq!(tags.collect::<Vec<_>>(), [vec![], vec!["a", "b"]]);
+    setting.erase();
+    assert_eq!(setting.tags().to_vec(), ["a", "b"]);
+    assert!(setting.resembles_tombstone());
+}
+
+#[test]
+fn tags_are_checked_and_count_towards_the_size() {
+    let cancellation = v1::NewOperation {
+        headers: tags_header("a"),
+        ..SCHEDULE.cancellation()
+    };
+    assert_eq!(
+        stored_operation(&cancellation, NOW),
+        Err(InvalidSchedule::CancellationWithTags)
+    );
+    let invalid = stored_operation(&SCHEDULE.setting(SOON, b"x", tags_header("a,")), NOW);
+    assert!(matches!(invalid, Err(InvalidSchedule::Text(_))));
+
+    let excess = |headers| match stored_operation(
+        &SCHEDULE.setting(SOON, &vec![0; OPERATION_BYTES_MAX], headers),
+        NOW,
+    ) {
+        Err(InvalidSchedule::TooLong { excess }) => excess,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(excess(tags_header("a,b")), excess(BTreeMap::new()) + "a,b".len());
+}

@@ -203,7 +203,8 @@ impl SimCluster {
         for tombstone in history.iter().filter(|operation| operation.is_erased) {
             let original = self.invariants.operation(tombstone.index);
             let secret = original.and_then(|original| secrets::at_start(&original.data));
-            let binds_node = includes_node && mask.selects(tombstone.index, tombstone.subject());
+            let binds_node =
+                includes_node && mask.selects(tombstone.index, tombstone.subject(), tombstone.tags());
             let mut found = of_replicator.iter().chain(of_node.iter().filter(|_| binds_node));
             if let Some((file, _)) = found.find(|(_, found)| Some(found.as_str()) == secret) {
                 bail!("{file} has the data of the erased operation {}", tombstone.index);

@@ -499,6 +499,7 @@ impl ConsumerCoreWithOracle {
                     | ConsumerReadPurpose::Count(_)
                     | ConsumerReadPurpose::CountDue(..)
                     | ConsumerReadPurpose::Subject(_)
+                    | ConsumerReadPurpose::Tombstones(_)
                     | ConsumerReadPurpose::Erasures => CoveragePoint::Scanned,
                 });
                 if *purpose == ConsumerReadPurpose::Erasures

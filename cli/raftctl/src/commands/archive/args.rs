@@ -6,10 +6,11 @@ use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use raftlog_archive::{ArchiveLocation, restore::RestoreTarget};
 use raftlog_client::Endpoint;
+use raftlog_model::attributes::TagSet;
 use raftlog_replicate_log::expiry::slips;
 
 use super::keep::ArchiveRetentionPeriod;
-use crate::cluster::archives::BucketFlags;
+use crate::{cluster::archives::BucketFlags, settings::tags::TagFilterFlags};
 
 /// The longest interval that a flag accepts.
 const INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
@@ -84,6 +85,8 @@ pub(super) struct ArchiveReadArgs {
     /// Print only operations whose subject begins with PREFIX; can be repeated
     #[arg(long = "prefix", value_name = "PREFIX", value_parser = crate::settings::flags::subject)]
     pub(super) prefixes: Vec<String>,
+    #[command(flatten)]
+    pub(super) tags: TagFilterFlags,
     /// Index of the first operation to print [default: the first in the archive]
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) first: Option<u64>,
@@ -130,6 +133,10 @@ pub(super) struct ArchiveRestoreArgs {
     /// Replace the data and headers of all operations with this subject; may be repeated. The subject itself stays
     #[arg(long, value_name = "SUBJECT", value_parser = crate::settings::flags::subject)]
     pub(super) erase_subject: Vec<String>,
+    /// Replace the data and headers of the operations that have all of these tags; repeat it for alternatives. With --erase-subject, both
+    /// have to match. The tags themselves stay
+    #[arg(long, value_name = "TAG,...", value_parser = TagSet::parse, conflicts_with = "erase_index")]
+    pub(super) erase_tags: Vec<TagSet>,
     /// Replace the data and headers of the operation with this index; may be repeated
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) erase_index: Vec<u64>,

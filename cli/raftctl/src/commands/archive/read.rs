@@ -2,10 +2,12 @@
 
 use std::{collections::VecDeque, ops::RangeInclusive};
 
+use bytes::Bytes;
 use raftlog_archive::{
     ArchiveStore, contents::ArchiveContents, object::ArchiveObjectHeader, operations,
     schedule_count::PendingScheduleCounter, segment::ArchivedOperation,
 };
+use raftlog_model::attributes::{OperationFilter, TagSet};
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_time::UnixMicros;
 
@@ -24,19 +26,29 @@ use crate::{
 };
 
 impl ArchiveReadArgs {
-    fn has_filter(&self) -> bool {
-        !self.subjects.is_empty() || !self.prefixes.is_empty()
+    /// Unlike a read of a cluster, it may have any number of subjects and prefixes.
+    fn filter(&self) -> Result<Option<OperationFilter>, CliError> {
+        let has_subjects = !self.subjects.is_empty() || !self.prefixes.is_empty();
+        let subjects = has_subjects.then(|| OperationFilter::of(self.subjects.iter(), self.prefixes.iter()));
+        Ok(OperationFilter::tagged(subjects, self.tags.filter()?))
     }
 
-    /// Without a filter, all subjects match.
-    fn matches(&self, subject: &String) -> bool {
-        !self.has_filter()
-            || self.subjects.contains(subject)
-            || self
-                .prefixes
-                .iter()
-                .any(|prefix| subject.starts_with(prefix.as_str()))
+    fn omitted_schedules(&self, format: OutputFormat) -> Result<OmittedSchedules, CliError> {
+        if format != OutputFormat::Json || self.tail.is_some() {
+            return Ok(OmittedSchedules::default());
+        }
+        Ok(OmittedSchedules::of_tagged_filter(
+            &self.subjects,
+            &self.prefixes,
+            self.tags.filter()?,
+        ))
     }
+}
+
+/// Without a filter, all operations match.
+fn matches(filter: Option<&OperationFilter>, operation: &LoggedOperation) -> bool {
+    let tags = TagSet::new(&operation.tags).unwrap_or_default();
+    filter.is_none_or(|filter| filter.matches(operation.subject.as_bytes(), tags.tags()))
 }
 
 fn without_holes(operations: Vec<ArchivedOperation>) -> impl Iterator<Item = LoggedOperation> {
@@ -58,6 +70,8 @@ pub(super) async fn run(
     store: &ArchiveStore,
     arguments: &ArchiveReadArgs,
 ) -> Result<(), CliError> {
+    let filter = arguments.filter()?;
+    let filter = filter.as_ref();
     let cluster = cluster(store, arguments.cluster).await?;
     let contents = store.contents(cluster).await?;
     let end = match store.end(&contents).await {
@@ -75,7 +89,7 @@ pub(super) async fn run(
         .unwrap_or(oldest.map_or(end.saturating_add(1), |listed| listed.first));
     let last = arguments.last.unwrap_or(end).min(end);
     let searches_tail = match arguments.tail {
-        Some(count) if !arguments.has_filter() => {
+        Some(count) if filter.is_none() => {
             has_holes(store, &contents, first_of_tail(&contents, count, last)..=last).await?
         }
         tail => tail.is_some(),
@@ -92,17 +106,17 @@ pub(super) async fn run(
             store.url()
         )));
     }
-    if arguments.has_filter() && arguments.first.is_none() && first > 1 {
+    if filter.is_some() && arguments.first.is_none() && first > 1 {
         eprintln!("raftctl: searching from index {first}, as the archive lacks operations before it");
     }
     let mut holes = HoleSpan::default();
     let range = match arguments.tail {
         Some(count) if searches_tail => {
-            last_matches(store, &contents, arguments, first..=last, count, &mut holes).await?
+            last_matches(store, &contents, filter, first..=last, count, &mut holes).await?
         }
         _ => Some(first..=last),
     };
-    let columns = if arguments.has_filter() {
+    let columns = if filter.is_some() {
         OperationColumns::WithSubjects
     } else {
         OperationColumns::Usual
@@ -110,11 +124,7 @@ pub(super) async fn run(
     let mut output = BufferedStdout::stdout();
     let mut records = RecordPrinter::new(common.output);
     let mut has_match = false;
-    let omitted = if common.output == OutputFormat::Json && arguments.tail.is_none() {
-        OmittedSchedules::of_filter(&arguments.subjects, &arguments.prefixes)
-    } else {
-        OmittedSchedules::default()
-    };
+    let omitted = arguments.omitted_schedules(common.output)?;
     let mut pending = PendingScheduleCounter::due_through(UnixMicros(u64::MAX));
     // Only the end shows whether omitted schedules are pending, and the last line has to say so.
     let mut held_back = None;
@@ -122,9 +132,15 @@ pub(super) async fn run(
         holes.extend(&operations);
         for operation in without_holes(operations) {
             if omitted.covers(&operation.subject) {
-                pending.add(&operation.subject, UnixMicros(0), &operation.data);
+                // A setting with other tags ends the schedule that counts.
+                let data = if omitted.has_tags(&operation.tags) {
+                    &operation.data
+                } else {
+                    &Bytes::new()
+                };
+                pending.add(&operation.subject, UnixMicros(0), data);
             }
-            if arguments.matches(&operation.subject) {
+            if matches(filter, &operation) {
                 has_match = true;
                 if let Some(previous) = held_back.replace(operation) {
                     logged_operation::print_with(columns, &previous, None, &mut output, &mut records)?;
@@ -199,7 +215,7 @@ async fn has_holes(
 async fn last_matches(
     store: &ArchiveStore,
     contents: &ArchiveContents,
-    arguments: &ArchiveReadArgs,
+    filter: Option<&OperationFilter>,
     range: RangeInclusive<u64>,
     count: u64,
     holes: &mut HoleSpan,
@@ -207,7 +223,7 @@ async fn last_matches(
     let mut indexes = VecDeque::<u64>::new();
     let mut note = |_: &ArchiveObjectHeader, operations: Vec<ArchivedOperation>| -> Result<(), CliError> {
         holes.extend(&operations);
-        for operation in without_holes(operations).filter(|it| arguments.matches(&it.subject)) {
+        for operation in without_holes(operations).filter(|it| matches(filter, it)) {
             if indexes.len() as u64 == count {
                 indexes.pop_front();
             }

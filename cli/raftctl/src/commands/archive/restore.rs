@@ -10,6 +10,7 @@ use raftlog_archive::{
     },
     schedule_count::PendingScheduleCount,
 };
+use raftlog_model::attributes::{TagFilter, TagSet};
 use raftlog_model::ids::MemberId;
 use raftlog_model::member::RaftMember;
 use raftlog_storage::FileSystemDiskBackend;
@@ -223,9 +224,12 @@ async fn apply_flags(
             .await?;
     }
     restore.check_erasures()?;
+    let tags: Vec<_> = arguments.erase_tags.iter().map(TagSet::as_str).collect();
     let erasure = RestoreErasureSelection {
         subjects: arguments.erase_subject.iter().cloned().collect(),
         indexes: arguments.erase_index.iter().copied().collect(),
+        tags: TagFilter::parse(&tags)
+            .map_err(|invalid| CliError::usage(format!("--erase-tags: {invalid}")))?,
     };
     if erasure != RestoreErasureSelection::default() {
         restore.erase(erasure).await?;
@@ -360,6 +364,9 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
     let unmatched = restore.erased.iter().flat_map(|erased| &erased.unmatched).map(|subject| {
         format!("no operation that can be restored has the subject {subject:?}, though earlier ones may have had it: check its spelling")
     });
+    let unmatched_tags = restore.erased.iter().flat_map(|erased| &erased.unmatched_tags).map(|tags| {
+        format!("no operation that can be restored has the tags {tags:?}, though earlier ones may have had them: check their spelling")
+    });
     [
         rounded,
         plain,
@@ -375,6 +382,7 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
     .chain(rewound)
     .chain(filters)
     .chain(unmatched)
+    .chain(unmatched_tags)
     .collect()
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use raftlog_archive::ArchiveLocation;
-use raftlog_proto::v1::EraseRequest;
+use raftlog_proto::v1::{EraseRequest, TaggedErasureSelection};
 use raftlog_replicate_log::erasure::{ErasureSelection, check_slips};
 use raftlog_replicate_log::expiry::slips::{self, ProbableSlip};
 use serde::Serialize;
@@ -20,6 +20,7 @@ use crate::{
     settings::{
         common::CommandContext,
         flags::{duration, past_time, subject},
+        tags::TagFilterFlags,
     },
     terminal::{
         confirmation,
@@ -48,7 +49,9 @@ pub(crate) struct EraseArgs {
     /// Erase the operations whose subject begins with PREFIX, which ends with a separator such as /; may be repeated
     #[arg(long = "prefix", value_name = "PREFIX", value_parser = subject)]
     prefixes: Vec<String>,
-    /// Erase the operation with this index; may be repeated
+    #[command(flatten)]
+    tags: TagFilterFlags,
+    /// Erase the operation with this index; may be repeated, but not combined with --tags
     #[arg(long = "index", value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     indexes: Vec<u64>,
     /// Erase only operations from before a time (RFC 3339; UTC without an offset), or older than a duration such as 30d or 90min.
@@ -149,15 +152,37 @@ impl EraseArgs {
     /// The selection, without an end.
     fn request(&self) -> EraseRequest {
         let micros = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
+        let subjects = self.subjects.clone();
+        let prefixes = self.prefixes.clone();
+        let filter = if self.tags.is_empty() {
+            EraseRequest {
+                subjects,
+                prefixes,
+                ..EraseRequest::default()
+            }
+        } else {
+            let tags = self
+                .tags
+                .alternatives()
+                .iter()
+                .map(|set| set.as_str().to_owned())
+                .collect();
+            EraseRequest {
+                tagged: Some(TaggedErasureSelection {
+                    tags,
+                    subjects,
+                    prefixes,
+                }),
+                ..EraseRequest::default()
+            }
+        };
         EraseRequest {
-            subjects: self.subjects.clone(),
-            prefixes: self.prefixes.clone(),
             indexes: self.indexes.clone(),
             before_micros: self
                 .before
                 .map(|limit| micros(limit.time).try_into().unwrap_or(u64::MAX)),
             force: self.force,
-            ..EraseRequest::default()
+            ..filter
         }
     }
 }
@@ -209,7 +234,8 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
             ignore_original_time: true,
             ..arguments.request()
         })
-        .await?;
+        .await
+        .map_err(|error| explain_rejection(error, &selection))?;
     let erasure = ErasureSelection {
         from: range.first_index,
         through: range.through,
@@ -294,6 +320,16 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
         .status
         .as_ref()
         .map_or(Ok(()), ErasureStatusView::exit_result)
+}
+
+/// A server that does not know tags finds an empty selection.
+fn explain_rejection(error: raftlog_client::Error, selection: &ErasureSelection) -> CliError {
+    if selection.tags.is_some() && error.to_string().contains("the selection is empty") {
+        return CliError::failed(
+            "nothing was erased, because the server is too old for tags: upgrade all members",
+        );
+    }
+    error.into()
 }
 
 /// Prints a line for people at once. It ignores errors, because a closed pipe must not end the command early as a success.

@@ -45,7 +45,7 @@ pub(in crate::log) struct ErasureAudit {
     position: OperationIndex,
     /// The erasures of this walk so far.
     mask: Arc<ErasureMask>,
-    /// The number of subjects, prefixes and indexes that this walk has collected.
+    /// The number of [entries](ErasureSelection::entries) that this walk has collected.
     selectors: usize,
     /// Where the next walk begins, once this one collects no more.
     next_walk: Option<OperationIndex>,
@@ -90,7 +90,7 @@ impl ErasureAudit {
     pub(super) fn collect(&mut self, erasure: &ErasureSelection) {
         if erasure.may_select_in(self.suspects.first, self.suspects.last) {
             Arc::make_mut(&mut self.mask).add(erasure);
-            self.selectors += erasure.subjects.len() + erasure.prefixes.len() + erasure.indexes.len();
+            self.selectors += erasure.entries();
         }
     }
 

@@ -273,6 +273,9 @@ impl Consumer {
             ConsumerReadPurpose::Erasures => {
                 ConsumerErasureHandler::of(self).read_completed(now, found, context);
             }
+            ConsumerReadPurpose::Tombstones(_) => {
+                ConsumerErasureHandler::of(self).tombstones_read(now, found, context);
+            }
             ConsumerReadPurpose::Count(number) | ConsumerReadPurpose::CountDue(number, _) => {
                 self.pending
                     .read_completed(*number, read, &found, &mut self.backlog);

@@ -1,7 +1,11 @@
 //! Retries and erasures in the pool. A large table takes them in steps.
 
+use std::collections::BTreeSet;
+
 use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumer_model::stored::StoredQueueRow;
 use raftlog_consumers::ConsumerLimits;
+use raftlog_model::attributes::TagFilter;
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_replicate_log::erasure::ErasureSelection;
 
@@ -72,7 +76,7 @@ fn erasure_counts_as_applied_after_its_last_step_also_under_the_next_leader() {
             indexes: [60].into(),
             from: 1,
             through: 60,
-            before: None,
+            ..ErasureSelection::default()
         });
         fixture.wait(SECOND / 5);
         assert_eq!(fixture.stored().unwrap().erasure.0, applied_early);
@@ -135,4 +139,35 @@ fn queue_that_passes_an_erased_operation_before_its_step_loses_its_error() {
     let stored = fixture.stored().unwrap();
     assert_eq!(stored.erasure.0, 64);
     assert!(stored.rows.values().all(|row| row.error != "secret"));
+}
+
+#[test]
+fn erasure_by_tags_frees_only_the_queues_that_have_failed_at_its_operations() {
+    let mut fixture = with_parked(2);
+    // The first two are erased, and the others have other tags, another prefix, or only a later operation that is erased.
+    fixture.append("c/1+t c/2+t+u c/3+u d/1+t c/4");
+    assert_eq!(park_all(&mut fixture), 5);
+    fixture.append("c/1 c/4+t");
+    fixture.erase(ErasureSelection {
+        prefixes: ["c/".to_owned()].into(),
+        tags: TagFilter::parse(&["t"]).unwrap(),
+        from: 1,
+        through: 67,
+        ..ErasureSelection::default()
+    });
+    fixture.wait(2 * SECOND);
+    fixture.fail_over();
+    let stored = fixture.stored().unwrap();
+    assert_eq!(stored.erasure.0, 68);
+    let rows = |condition: fn(&StoredQueueRow) -> bool| {
+        let rows = stored.rows.values().filter(|row| condition(row));
+        rows.map(|row| row.next.0).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(rows(|row| row.is_parked), (1..=60).chain(63..=65).collect());
+    // A dormant queue does not know whether its lease had the later operation.
+    assert_eq!(
+        rows(|row| !row.error.is_empty()),
+        (1..=60).chain(63..=64).collect()
+    );
+    fixture.lease(1, "c/1:66");
 }

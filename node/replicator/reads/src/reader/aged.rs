@@ -27,16 +27,14 @@ impl OperationReader {
         commit: OperationIndex,
     ) -> Result<AgedOperationsResponse, LogReadError> {
         let is_candidate = |operation: &LogOperation| {
-            selection.selects(operation.index, operation.subject())
+            selection.selects(operation.index, operation.subject(), operation.tags())
                 && match kind {
                     AgedOperationKind::WithdrawnSetting => is_old_and_not_due(operation, before),
                     AgedOperationKind::OldImport => is_old_import(operation, before),
                 }
         };
         let filter = match kind {
-            AgedOperationKind::WithdrawnSetting => {
-                OperationFilter::of_prefixes(&selection.schedule_prefixes().collect::<Vec<_>>())
-            }
+            AgedOperationKind::WithdrawnSetting => selection.schedule_filter(),
             AgedOperationKind::OldImport => selection.filter(),
         };
         let (from, mut through) = selection.range().into_inner();

@@ -1,6 +1,7 @@
 //! Asks the index of subjects where an erasure selects operations, so that its cost does not grow with the rest of the history.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use raftlog_history::ErasureChunkSearch;
@@ -77,6 +78,21 @@ impl OperationReader {
             }
         }
         OperationIndex::MAX
+    }
+
+    /// The first tombstones that match a committed erasure in a committed range, and the index through which there are no others.
+    pub async fn tombstones_of(
+        self: &Arc<Self>,
+        erasure: &ErasureSelection,
+        range: RangeInclusive<OperationIndex>,
+    ) -> Result<(Vec<LogOperation>, OperationIndex), LogReadError> {
+        let last = *range.end();
+        let Some(mut cursor) = self.read_held(erasure.filter_with_schedules(), range) else {
+            return Ok((Vec::new(), last));
+        };
+        let mut page = next_page(&mut cursor).await?;
+        page.retain(|it| it.is_erased && erasure.selects(it.index, it.subject(), it.tags()));
+        Ok((page, last.min(cursor.next() - 1)))
     }
 
     /// Narrows the range of a new erasure, whose operations are committed. Returns whether it may select expired operations. Only archives
@@ -163,7 +179,7 @@ impl OperationReader {
         let mut first = OperationIndex(erasure.through + 1);
         for &index in erasure.indexes.range(erasure.from..) {
             let operation = self.log.look_up(OperationIndex(index)).await?;
-            if operation.is_some_and(|it| erasure.selects(it.index, it.subject())) {
+            if operation.is_some_and(|it| erasure.selects(it.index, it.subject(), it.tags())) {
                 first = OperationIndex(index);
                 break;
             }
@@ -200,6 +216,7 @@ impl OperationReader {
                 && earlier.subjects == erasure.subjects
                 && earlier.prefixes == erasure.prefixes
                 && earlier.indexes == erasure.indexes
+                && earlier.tags == erasure.tags
             {
                 furthest = furthest.max((earlier.through, earlier.before));
             }

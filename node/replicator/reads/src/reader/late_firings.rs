@@ -39,6 +39,9 @@ impl OperationReader {
         for _ in 0..PAGES_MAX {
             for operation in next_page(&mut cursor).await? {
                 let copy = if let Some(setting) = erasure.setting_fired_late(&operation) {
+                    if !self.has_fired_with_tags(erasure, setting, &operation).await? {
+                        continue;
+                    }
                     if erasure.before.is_some() {
                         // An expired setting has no due time any more. It counts as spared, but says nothing about later settings.
                         let Some(setting) = self.look_up_held(setting).await? else {
@@ -51,7 +54,7 @@ impl OperationReader {
                     }
                     Some(operation.index + 1)
                 } else if erasure.before.is_none() && erasure.matches_subject(operation.subject()) {
-                    self.copy_in_series(&operation, &response.fired).await?
+                    self.copy_in_series(erasure, &operation, &response.fired).await?
                 } else {
                     None
                 };
@@ -68,6 +71,24 @@ impl OperationReader {
         }
         response.through = cursor.next() - 1;
         Ok(response)
+    }
+
+    /// Whether the firing with this marker has the tags that the erasure asks for. Either its setting or its operation may have expired.
+    async fn has_fired_with_tags(
+        &self,
+        erasure: &ErasureSelection,
+        setting: OperationIndex,
+        marker: &LogOperation,
+    ) -> Result<bool, LogReadError> {
+        if erasure.tags.is_none() {
+            return Ok(true);
+        }
+        for index in [marker.index + 1, setting] {
+            if let Some(operation) = self.look_up_held(index).await? {
+                return Ok(erasure.admits_tags(operation.tags()));
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the operation at this committed index is erased, and belongs to the same subject as the schedule.
@@ -95,18 +116,21 @@ impl OperationReader {
     }
 
     /// The copy that a recurring job makes with this operation of its schedule: a setting that follows an erased run, or the fired
-    /// operation of such a setting. `found` ascends, and has the copies that are not erased yet.
+    /// operation of such a setting. Only those with the tags of the erasure count. `found` ascends, and has the copies that are not erased yet.
     async fn copy_in_series(
         self: &Arc<Self>,
+        erasure: &ErasureSelection,
         operation: &LogOperation,
         found: &[u64],
     ) -> Result<Option<OperationIndex>, LogReadError> {
-        let is_doomed = |it: &LogOperation| it.is_erased || found.binary_search(&it.index.0).is_ok();
+        let is_doomed = |it: &LogOperation| {
+            erasure.admits_tags(it.tags()) && (it.is_erased || found.binary_search(&it.index.0).is_ok())
+        };
         if let Some(setting) = ScheduleRecord::of(operation).and_then(|it| it.fired_setting()) {
             let setting = self.look_up_held(setting).await?;
             return Ok(setting.filter(is_doomed).map(|_| operation.index + 1));
         }
-        if ScheduleSetting::of(operation).is_none() {
+        if ScheduleSetting::of(operation).is_none() || !erasure.admits_tags(operation.tags()) {
             return Ok(None);
         }
         let previous = match self
@@ -144,7 +168,7 @@ impl OperationReader {
         while !cursor.is_done() {
             let page = next_page(&mut cursor).await?;
             let mut erasures = page.iter().filter_map(ErasureSelection::of);
-            if erasures.any(|erasure| erasure.selects(erased.index, erased.subject())) {
+            if erasures.any(|erasure| erasure.selects(erased.index, erased.subject(), erased.tags())) {
                 return Ok(true);
             }
         }

@@ -105,9 +105,8 @@ impl OperationReader {
         self: &Arc<Self>,
         erasure: &ErasureSelection,
     ) -> Result<Option<OperationIndex>, LogReadError> {
-        let prefixes: Vec<_> = erasure.schedule_prefixes().collect();
         let last = OperationIndex(erasure.through.min(erasure.from.saturating_sub(1)));
-        let Some(mut cursor) = self.read_prefixes(&prefixes, OperationIndex(1)..=last) else {
+        let Some(mut cursor) = self.read_held(erasure.schedule_filter(), OperationIndex(1)..=last) else {
             return Ok(None);
         };
         let mask = ErasureMask::from_iter([&ErasureSelection {
@@ -119,7 +118,13 @@ impl OperationReader {
                 let is_covered = operation.is_erased && erasure.before.is_some();
                 let time = operation.attributes.as_ref().map_or_default(|it| it.time);
                 if !is_covered
-                    && mask.selects_operation(operation.index, operation.subject(), time, &operation.data)
+                    && mask.selects_operation(
+                        operation.index,
+                        operation.subject(),
+                        operation.tags(),
+                        time,
+                        &operation.data,
+                    )
                 {
                     return Ok(Some(operation.index));
                 }
@@ -218,15 +223,23 @@ impl OperationReader {
         self.look_up_kept(index).await
     }
 
-    /// A cursor for the part of a range that this replicator has; `None` if nothing can match.
     pub(super) fn read_prefixes(
         self: &Arc<Self>,
         prefixes: &[String],
         range: RangeInclusive<OperationIndex>,
     ) -> Option<ReadCursor> {
+        self.read_held(OperationFilter::of_prefixes(prefixes), range)
+    }
+
+    /// A cursor for the part of a range that this replicator has; `None` if nothing can match, as without a filter.
+    pub(super) fn read_held(
+        self: &Arc<Self>,
+        filter: Option<OperationFilter>,
+        range: RangeInclusive<OperationIndex>,
+    ) -> Option<ReadCursor> {
         let (from, to) = range.into_inner();
         let from = from.max(self.first_with_subject());
-        let filter = OperationFilter::of_prefixes(prefixes)?;
+        let filter = filter?;
         (from <= to).then(|| self.read(from, Some(filter)).until(to, None))
     }
 }

@@ -188,6 +188,7 @@ impl ErasureService {
         let mut erasure = ErasureSelection::from_request(&request).map_err(|why| invalid(why.to_string()))?;
         check_slips(&request, UNIX_EPOCH.elapsed().unwrap_or_default())
             .map_err(|slip| invalid(format!("{slip}; or set force if you mean it")))?;
+        preconditions::check_level(&erasure, &self.operations.core).await?;
         preconditions::check_cluster(&self.operations.core).await?;
         let is_dry_run = request.dry_run;
         let request = ErasureRangeRequest { erasure: request };

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use raftlog_core::{FeatureObstacle, NodeCoreStatus};
+use raftlog_model::feature::FeatureLevel;
 use raftlog_proto::{error, reason};
-use raftlog_replicate_log::erasure::PENDING_MAX;
+use raftlog_replicate_log::erasure::{ErasureSelection, PENDING_MAX};
 use tokio::time::timeout;
 use tonic::Code;
 
@@ -22,6 +23,25 @@ pub(super) fn check_node(config: &NodeServerConfig) -> Result<(), tonic::Status>
         "node {} does not allow erasure: start every node with --allow-erasure, or set spec.allowErasure on Kubernetes",
         config.node
     )))
+}
+
+/// A member of an earlier version would overlook the tags, and erase all operations of the subjects.
+pub(super) async fn check_level(
+    erasure: &ErasureSelection,
+    core: &NodeCoreHandle,
+) -> Result<(), tonic::Status> {
+    let level = FeatureLevel::TAGS;
+    if erasure.tags.is_none() || core.status().await.feature_level >= Some(level) {
+        return Ok(());
+    }
+    let message = format!(
+        "erasure by tags needs feature level {level}: run 'raftctl feature-level raise' once all members support that level"
+    );
+    Err(error::status(
+        Code::FailedPrecondition,
+        reason::FEATURE_UNAVAILABLE,
+        message,
+    ))
 }
 
 pub(super) async fn check_cluster(core: &NodeCoreHandle) -> Result<(), tonic::Status> {

@@ -8,6 +8,7 @@ mod requests;
 mod schedules;
 #[cfg(target_os = "linux")]
 mod short_blocks;
+mod tags;
 mod watches;
 
 use std::path::{Path, PathBuf};

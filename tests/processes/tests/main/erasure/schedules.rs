@@ -27,7 +27,7 @@ async fn cancel(client: &TestHttpClient, subject: &str, key: &str) -> TestHttpRe
 }
 
 /// The indexes of the operations of a subject, once it has any.
-async fn wait_until_fired(cluster: &TestCluster, subject: &str) -> Vec<u64> {
+pub(super) async fn wait_until_fired(cluster: &TestCluster, subject: &str) -> Vec<u64> {
     eventually("a schedule to fire", async || {
         let log = history(cluster, 1).await;
         let fired: Vec<_> = log
@@ -41,7 +41,7 @@ async fn wait_until_fired(cluster: &TestCluster, subject: &str) -> Vec<u64> {
 }
 
 /// Returns the indexes of the tombstones that the erasure adds.
-async fn erase_selection(cluster: &TestCluster, selection: Value) -> Vec<u64> {
+pub(super) async fn erase_selection(cluster: &TestCluster, selection: Value) -> Vec<u64> {
     let tombstones = async || -> Vec<u64> {
         let log = history(cluster, 1).await;
         log.iter().filter(|it| it.erased).map(|it| it.index).collect()

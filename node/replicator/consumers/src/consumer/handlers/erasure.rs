@@ -4,6 +4,9 @@
 //! A consumer reads the `$erase` operations itself, and stores the index of the last that it has applied. So the next leader continues
 //! there, and each node can tell when its table has no such errors any more.
 //!
+//! A queue does not know the tags of its operations. So for an erasure by tags, the consumer reads the tombstones among its unfinished
+//! operations, and applies each page of them like an erasure by index.
+//!
 //! Reads omit expired operations too, so a cutoff that has passed unfinished operations is applied in the same way.
 
 use std::sync::Arc;
@@ -11,7 +14,9 @@ use std::sync::Arc;
 use itertools::Itertools as _;
 use raftlog_consumer_model::filter;
 use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use raftlog_model::attributes::Tags;
 use raftlog_model::ids::OperationIndex;
+use raftlog_proto::v1::LoggedOperation;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::schedule::owning_subject;
 use raftlog_time::MonotonicTime;
@@ -21,12 +26,12 @@ use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::bulk::{BulkQueueChange, PendingBulkChanges};
 use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
-use crate::consumer::parts::erasures::ConsumerErasureState;
+use crate::consumer::parts::erasures::{ConsumerErasureState, UnresolvedErasures};
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::reads::ConsumerReadState;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
-use crate::read::ConsumerReadResult;
+use crate::read::{ConsumerReadPurpose, ConsumerReadResult};
 
 pub(crate) struct ConsumerErasureHandler<'a> {
     settings: &'a ValidatedConsumerSettings,
@@ -68,9 +73,14 @@ impl<'a> ConsumerErasureHandler<'a> {
     }
 
     pub(crate) fn begin_read(&mut self, context: &mut ConsumerContext) {
-        if !self.erasures.has_applied_all(context) && !self.bulk.has_erasures() {
+        if let Some(UnresolvedErasures { tagged, next, .. }) = &self.erasures.unresolved {
+            let purpose = ConsumerReadPurpose::Tombstones(Arc::clone(tagged));
             self.reads
-                .begin_erasures(self.erasures.applied_through() + 1, context);
+                .begin_erasures(purpose, *next..=OperationIndex(tagged.through), context);
+        } else if !self.erasures.has_applied_all(context) && !self.bulk.has_erasures() {
+            let range = self.erasures.applied_through() + 1..=context.last_erasure;
+            self.reads
+                .begin_erasures(ConsumerReadPurpose::Erasures, range, context);
         }
     }
 
@@ -87,23 +97,78 @@ impl<'a> ConsumerErasureHandler<'a> {
                     .iter()
                     .filter_map(|it| ErasureSelection::decode(OperationIndex(it.index), &it.data))
                     .collect();
-                let is_large = self.backlog.queues.dormant.len() > context.limits.step_rows;
-                if is_large && !erasures.iter().all(has_only_subjects) {
-                    self.bulk
-                        .push(BulkQueueChange::Erasures(through, erasures.into()));
-                    return;
-                }
-                for erasure in &erasures {
-                    let candidates = self.candidates(erasure);
-                    self.apply(now, erasure, &candidates);
-                }
-                self.mark_applied(through);
+                self.apply_all(now, erasures, through, context);
             }
             ConsumerReadResult::Gone { first } => self.mark_applied(first - 1),
             ConsumerReadResult::Count(_)
             | ConsumerReadResult::Due { .. }
             | ConsumerReadResult::Damaged
             | ConsumerReadResult::Failed => {}
+        }
+    }
+
+    /// Applies the erasures up to an index, or begins with the next that has tags.
+    fn apply_all(
+        &mut self,
+        now: MonotonicTime,
+        mut erasures: Vec<ErasureSelection>,
+        through: OperationIndex,
+        context: &ConsumerContext,
+    ) {
+        let oldest = self.backlog.queues.cohorts().map(|it| it.oldest.reported_index());
+        let unfinished = oldest.min().unwrap_or(OperationIndex::MAX);
+        erasures.retain(|it| it.tags.is_none() || it.may_select_in(unfinished, OperationIndex::MAX));
+        if let Some(at) = erasures.iter().position(|it| it.tags.is_some()) {
+            let tagged = Arc::new(erasures.remove(at));
+            self.erasures.unresolved = Some(UnresolvedErasures {
+                next: unfinished.max(OperationIndex(tagged.from)),
+                tagged,
+                others: erasures,
+                through,
+            });
+            return;
+        }
+        let is_large = self.backlog.queues.dormant.len() > context.limits.step_rows;
+        if is_large && !erasures.iter().all(has_only_subjects) {
+            self.bulk
+                .push(BulkQueueChange::Erasures(through, erasures.into()));
+            return;
+        }
+        for erasure in &erasures {
+            let candidates = self.candidates(erasure);
+            self.apply(now, erasure, &candidates);
+        }
+        self.mark_applied(through);
+    }
+
+    /// Applies the next tombstones of an erasure by tags.
+    pub(crate) fn tombstones_read(
+        &mut self,
+        now: MonotonicTime,
+        found: ConsumerReadResult,
+        context: &ConsumerContext,
+    ) {
+        self.reads.end_erasures();
+        let ConsumerReadResult::Operations { operations, through } = found else {
+            return;
+        };
+        self.apply_tombstones(now, &operations);
+        let Some(mut unresolved) = self.erasures.unresolved.take() else {
+            return;
+        };
+        if through.0 < unresolved.tagged.through {
+            unresolved.next = through + 1;
+            self.erasures.unresolved = Some(unresolved);
+        } else {
+            self.apply_all(now, unresolved.others, unresolved.through, context);
+        }
+    }
+
+    fn apply_tombstones(&mut self, now: MonotonicTime, tombstones: &[LoggedOperation]) {
+        if let Some(erasure) = ErasureSelection::of_indexes(tombstones.iter().map(|it| it.index)) {
+            let queues = tombstones.iter().map(|it| self.settings.queue_of(&it.subject));
+            let candidates: Vec<_> = queues.sorted().dedup().map(Arc::from).collect();
+            self.apply(now, &erasure, &candidates);
         }
     }
 
@@ -151,6 +216,7 @@ impl<'a> ConsumerErasureHandler<'a> {
         }
     }
 
+    /// The erasure has no tags.
     fn apply(&mut self, now: MonotonicTime, erasure: &ErasureSelection, candidates: &[Arc<str>]) {
         self.forget_depths(erasure, candidates);
         self.clear_failures(now, erasure, candidates);
@@ -193,7 +259,7 @@ impl<'a> ConsumerErasureHandler<'a> {
                 queue.error.clear();
                 if queue.is_leased() {
                     self.erasures.note_erased_lease(Arc::clone(&subject));
-                } else if erasure.selects(queue.next, &subject) {
+                } else if erasure.selects(queue.next, &subject, Tags::default()) {
                     restart_queue(queue, ready);
                 } else {
                     // The worker of an expired lease could still report an error.

@@ -41,7 +41,7 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             gives_leases: consumer.gives_leases(),
-            is_erasing: consumer.bulk.has_erasures(),
+            is_erasing: consumer.bulk.has_erasures() || consumer.erasures.unresolved.is_some(),
             settings: &consumer.settings,
             pulls: &consumer.pulls,
             exclusions: &consumer.exclusions,

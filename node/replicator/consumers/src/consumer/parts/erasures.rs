@@ -4,8 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raftlog_model::ids::OperationIndex;
+use raftlog_replicate_log::erasure::ErasureSelection;
 
 use crate::ConsumerContext;
+
+/// The erasures of one read, which wait for the tombstones of one that has tags.
+#[derive(Debug)]
+pub(crate) struct UnresolvedErasures {
+    /// The erasure whose tombstones are read.
+    pub(crate) tagged: Arc<ErasureSelection>,
+    /// The next read begins here, which is within the range of that erasure.
+    pub(crate) next: OperationIndex,
+    pub(crate) others: Vec<ErasureSelection>,
+    /// The end of the read that has found these erasures.
+    pub(crate) through: OperationIndex,
+}
 
 #[derive(Debug)]
 pub(crate) struct ConsumerErasureState {
@@ -13,6 +26,7 @@ pub(crate) struct ConsumerErasureState {
     applied_through: OperationIndex,
     /// The queues whose worker may still have erased data. Its errors are dropped, and its failure does not count.
     leased: BTreeSet<Arc<str>>,
+    pub(crate) unresolved: Option<UnresolvedErasures>,
 }
 
 impl ConsumerErasureState {
@@ -20,6 +34,7 @@ impl ConsumerErasureState {
         Self {
             applied_through,
             leased: BTreeSet::new(),
+            unresolved: None,
         }
     }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_model::attributes::Tags;
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, SUBMITTER_BYTES_MAX, SubmitterIdentity};
 use raftlog_model::codec::put_frame;
 use raftlog_model::feature::FeatureLevel;
@@ -127,8 +128,8 @@ fn only_restored_operations_are_tombstones_by_their_content() {
     let log = log_of([
         Payload::FeatureLevel(FeatureLevel::ATTRIBUTES),
         single(EncodedSubjectAndHeaders::new("a", []).unwrap()),
-        single(tombstone_envelope("a")),
-        single(tombstone_envelope("a")),
+        single(tombstone_envelope("a", Tags::default())),
+        single(tombstone_envelope("a", Tags::default())),
     ]);
     let packed = pack(&log, 1).restored_through(OperationIndex(2));
     let are_erased: Vec<_> = packed.unpack().iter().map(|it| it.is_erased).collect();
