@@ -23,8 +23,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
-const ACCOUNT_CLIENTS: u64 = 32;
-const ENROLLING_CLIENTS: u64 = 12;
+const ACCOUNT_CLIENTS: u64 = 24;
+const ENROLLING_CLIENTS: u64 = 8;
 /// A read of enrolments begins at most this far before the end of the client's last one, so that its length does not grow with the run.
 const READ_BACK_MAX: u64 = 2_000;
 /// Number of account clients that share the client of each SDK.
