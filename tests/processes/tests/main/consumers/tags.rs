@@ -43,7 +43,7 @@ async fn consumers_get_exactly_the_matches_of_their_tags_also_from_the_next_lead
         &[],
     )
     .await;
-    raftctl(&cluster, "consumer add all --update --tags z", 1, &["other tags"]).await;
+    raftctl(&cluster, "consumer add all --update --tags z", 3, &["other tags"]).await;
     raftctl(&cluster, "consumer add all --max-attempts 9", 0, &[]).await;
     let all = ConsumerHttpClient::at(&cluster, follower, "all");
     append(&all, "a1+x a1+x+y b +z +x a2+z b+y a1+w+x+y").await;
