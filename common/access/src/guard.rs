@@ -25,7 +25,7 @@ use crate::call::{CallAuthContext, bearer_token};
 use crate::exposure::{FileModes, Protection, Reach};
 use crate::identity::{AuthenticationError, CallerIdentity};
 use crate::limits::PrefixAccessLimits;
-use crate::method::{RequiredAccess, is_read, required_access};
+use crate::method::{RequiredAccess, has_conditions, is_read, required_access};
 use crate::reader::ReadAuthorizer;
 use crate::rejections::{expired, forbidden, needs_identity, needs_tls, unauthenticated};
 use crate::rules::{
@@ -531,6 +531,9 @@ impl AccessGuard {
             ),
             AccessRejection::Forbidden(why) => forbidden(&why),
         })?;
+        // Some conditions of an append are searches.
+        let limits_reading = || has_conditions(&call.path) && !rules.of(&identity).include(Permission::Read);
+        let granted = granted.or_else(|| limits_reading().then(|| rules.granted(&identity)));
         let limits = granted.map(|granted| {
             Arc::new(PrefixAccessLimits {
                 audit: Arc::clone(&self.shared.audit),

@@ -13,8 +13,8 @@ use crate::identity::CallerIdentity;
 use crate::rejections::forbidden;
 use crate::rules::{GrantedPermissions, Permission};
 
-/// A client that has the permission for its call only for some prefixes. The guard puts it into the extensions of the request, in an
-/// [`Arc`]. Requests of other clients have none.
+/// A client that has the permission for its call only for some prefixes, or that appends and may not read everything. The guard puts it into
+/// the extensions of the request, in an [`Arc`]. Requests of other clients have none.
 pub struct PrefixAccessLimits {
     pub(crate) audit: Arc<AuditLog>,
     pub(crate) identity: CallerIdentity,
@@ -38,7 +38,7 @@ impl PrefixAccessLimits {
     /// Checks a request to append. Returns the rejection of each submission that the client may not make, with its position. It is an error
     /// if the client may make none.
     pub fn check_append(&self, request: &v1::AppendRequest) -> Result<Vec<(usize, Status)>, Status> {
-        if request.wait_for() != v1::WaitFor::Committed {
+        if request.wait_for() != v1::WaitFor::Committed && !self.is_unlimited(Permission::Submit) {
             // A result depends on the operations of all clients.
             return Err(self.audited(self.needs_all(Permission::Submit, "waiting for execution")));
         }
@@ -57,7 +57,7 @@ impl PrefixAccessLimits {
 
     fn check_submission(&self, submission: &v1::AppendSubmission) -> Result<(), Status> {
         for v1::NewOperation { subject, .. } in &submission.operations {
-            if subject.is_empty() {
+            if subject.is_empty() && !self.is_unlimited(Permission::Submit) {
                 return Err(self.needs_all(Permission::Submit, "an operation without a subject"));
             }
             self.check(Permission::Submit, "an operation", subject)?;
@@ -71,6 +71,9 @@ impl PrefixAccessLimits {
 
     /// A condition with tags or prefixes is a search, so the client has to be allowed to read what it selects.
     fn check_condition(&self, condition: &v1::Condition) -> Result<(), Status> {
+        if self.is_unlimited(Permission::Read) {
+            return Ok(());
+        }
         let v1::Condition {
             subjects, prefixes, ..
         } = condition;
@@ -102,6 +105,10 @@ impl PrefixAccessLimits {
         }
         let check = |text: &String| self.check(Permission::Read, "a subject or prefix", text);
         texts.iter().try_for_each(check)
+    }
+
+    fn is_unlimited(&self, permission: Permission) -> bool {
+        self.granted.unlimited.include(permission)
     }
 
     fn check(&self, needed: Permission, what: &str, text: &str) -> Result<(), Status> {

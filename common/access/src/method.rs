@@ -83,6 +83,11 @@ pub(crate) fn is_read(path: &str) -> bool {
     path.starts_with("/raftlog.v1.OperationLog/")
 }
 
+/// Whether the requests of a method may have conditions.
+pub(crate) fn has_conditions(path: &str) -> bool {
+    path == "/raftlog.v1.Operations/Append"
+}
+
 /// Whether a method waits for operations, and returns them. It ends as soon as its permission is revoked.
 pub(crate) fn is_pull(path: &str) -> bool {
     path == "/raftlog.v1.Consumers/Pull"

@@ -56,7 +56,10 @@ impl OperationSpan {
 
     fn train(&self) -> Option<BlockCompressor> {
         let small = self.small_operations();
-        if small.iter().all(|operation| operation.subject().is_empty()) {
+        if small
+            .iter()
+            .all(|operation| operation.subject().is_empty() && operation.tags().is_empty())
+        {
             return None;
         }
         // The trial would favour a dictionary that has seen its operations.

@@ -96,9 +96,13 @@ impl GrantedPermissions {
 
     /// The rejection message for a request that no rule with prefixes can allow.
     pub(crate) fn needs_all(&self, identity: &CallerIdentity, needed: Permission, what: &str) -> String {
+        let has = if self.has_prefixes(&[needed]) {
+            "has it only for some prefixes"
+        } else {
+            "does not have it"
+        };
         format!(
-            "{what} needs the permission {needed} for all subjects, and {identity} has it only for some prefixes: the access rule {} \
-             would allow it",
+            "{what} needs the permission {needed} for all subjects, and {identity} {has}: the access rule {} would allow it",
             self.rule(&[needed], "")
         )
     }

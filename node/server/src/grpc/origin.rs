@@ -40,7 +40,7 @@ pub(crate) struct RequestCallerInfo {
     pub(crate) is_forwarded: bool,
     /// The client; `None` while every client may do everything.
     pub(crate) identity: Option<CallerIdentity>,
-    /// Present if the client may submit only some prefixes.
+    /// Present if the client may submit only some prefixes, or appends and may not read everything.
     pub(crate) limits: Option<Arc<PrefixAccessLimits>>,
     /// The client, as its operations record it.
     pub(crate) submitter: SubmitterIdentity,

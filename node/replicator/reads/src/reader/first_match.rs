@@ -10,15 +10,15 @@ use tokio::time::Instant;
 
 use super::{OperationReader, ReadCursorSink};
 use crate::committed::LogReadError;
-use crate::subjects::{LogSearchDirection, LogSearchRange, OperationFilter, SubjectSearch};
+use crate::subjects::{LogSearchDirection, LogSearchRange, OperationFilter};
 
-/// Cursors take no further step after this time, because the leader's next lookups wait. It asks again for the rest.
+/// No search takes a further step after this time, because the leader's next lookups wait. It asks again for the rest.
 const STEPPING_MAX: Duration = Duration::from_millis(100);
 
 /// How far the search for a filter has come.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirstMatchProgress {
-    /// The first operation that was searched. It is later than requested if earlier ones were dropped.
+    /// The first operation that was searched. It is later than requested if earlier ones were dropped, and may have matched.
     pub first: OperationIndex,
     /// No kept operation from `first` up to here matches.
     pub searched_through: OperationIndex,
@@ -42,59 +42,82 @@ impl ReadCursorSink for FirstMatchProgress {
 }
 
 impl OperationReader {
-    /// Searches for each filter from after its index, up to the committed operation `to`. Tombstones match, and expired operations do not. A
-    /// search that fails or takes long ends early.
+    /// Searches for each filter from after its index, up to the committed operation `to`. Tombstones match, and expired operations do not.
+    /// The searches take turns, and one that fails or takes long ends early.
     pub async fn find_first_matches(
         self: &Arc<Self>,
         filters: &[(OperationFilter, OperationIndex)],
         to: OperationIndex,
     ) -> Vec<FirstMatchProgress> {
-        let mut results = Vec::new();
-        let mut searches = Vec::new();
-        for (filter, after) in filters {
-            let requested = after.saturating_add(1);
-            let (first, start) = match self.first_readable_from(requested, Some(filter)) {
-                Ok(start) => (requested, start),
-                Err(LogReadError::Dropped { first, .. }) => (first, first),
-                Err(_) => (requested, requested),
-            };
-            results.push(FirstMatchProgress {
-                first,
-                searched_through: start - 1,
-                match_subject: None,
-            });
-            searches.push(SubjectSearch {
-                filter: filter.clone(),
-                range: LogSearchRange::new(start, to, LogSearchDirection::Forward),
-                count: 1,
-            });
-        }
-        // Most conditions hold, which the index shows at once.
-        let indexed = self.index.search_many(&searches).await;
-        let mut open = VecDeque::new();
-        for ((result, search), indexes) in results.iter_mut().zip(searches).zip(indexed) {
-            match indexes.as_deref() {
-                Some([]) => result.searched_through = result.searched_through.max(to),
-                Some([first, ..]) => result.searched_through = *first - 1,
-                None => {}
-            }
-            if result.searched_through < to {
-                let cursor = self.read(result.searched_through + 1, Some(search.filter));
-                open.push_back((cursor.until(to, Some(1)), result));
-            }
-        }
         let deadline = Instant::now() + STEPPING_MAX;
-        while let Some((mut cursor, result)) = open.pop_front()
+        let mut results: Vec<_> = filters
+            .iter()
+            .map(|(filter, after)| self.begin_search(filter, *after, to))
+            .collect();
+        let mut open: VecDeque<_> = filters.iter().zip(&mut results).collect();
+        while let Some((asked @ (filter, _), progress)) = open.pop_front()
             && Instant::now() < deadline
         {
-            let stepped = cursor.collect(result).await;
-            if stepped.is_ok() && result.match_subject.is_none() {
-                result.searched_through = cursor.next() - 1;
-                if !cursor.is_done() {
-                    open.push_back((cursor, result));
-                }
+            let rest = LogSearchRange::new(
+                progress.searched_through.saturating_add(1),
+                to,
+                LogSearchDirection::Forward,
+            );
+            if let Some(rest) = rest
+                && self.continue_search(filter, rest, progress).await.is_ok()
+                && progress.match_subject.is_none()
+            {
+                open.push_back((asked, progress));
             }
+            tokio::task::consume_budget().await;
         }
         results
+    }
+
+    fn begin_search(
+        &self,
+        filter: &OperationFilter,
+        after: OperationIndex,
+        to: OperationIndex,
+    ) -> FirstMatchProgress {
+        let requested = after.saturating_add(1);
+        let expired = filter.lowest_cutoff(&self.cutoffs()).min(to);
+        let (first, start) = match self.first_readable_from(requested.max(expired + 1), Some(filter)) {
+            Ok(start) => (requested, start),
+            Err(LogReadError::Dropped { first, .. }) => (first, first),
+            Err(_) => (requested, requested),
+        };
+        FirstMatchProgress {
+            first,
+            searched_through: start - 1,
+            match_subject: None,
+        }
+    }
+
+    /// Does a bounded amount of work. Most conditions hold, which the index shows without a read of the log.
+    async fn continue_search(
+        self: &Arc<Self>,
+        filter: &OperationFilter,
+        range: LogSearchRange,
+        progress: &mut FirstMatchProgress,
+    ) -> Result<(), LogReadError> {
+        let found = self.index.search_first(filter, range).await;
+        let found = found.map_err(|_| LogReadError::Stopping)?;
+        // Operations that were dropped meanwhile may be missing from the index.
+        self.first_readable_from(progress.searched_through + 1, Some(filter))?;
+        match found.indexes.as_deref() {
+            Some([]) => progress.searched_through = found.reached,
+            Some([first, ..]) => progress.searched_through = *first - 1,
+            None => {}
+        }
+        if progress.searched_through < found.reached {
+            let cursor = self.read(progress.searched_through + 1, Some(filter.clone()));
+            let mut cursor = cursor.until(found.reached, Some(1));
+            cursor.collect(progress).await?;
+            if progress.match_subject.is_none() {
+                progress.searched_through = cursor.next() - 1;
+            }
+        }
+        Ok(())
     }
 }

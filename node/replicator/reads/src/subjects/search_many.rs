@@ -10,7 +10,8 @@ use raftlog_model::ids::OperationIndex;
 use tokio::time::timeout;
 
 use super::{
-    LogSearchRange, OperationFilter, SUBJECTS_IN_PLACE_MAX, SubjectIndex, SubjectIndexInner, in_slot,
+    IndexSearchResult, IndexShutdownError, LogSearchRange, OperationFilter, SUBJECTS_IN_PLACE_MAX,
+    SubjectIndex, SubjectIndexInner, in_slot,
 };
 use crate::disk_wait::DiskWait;
 
@@ -28,17 +29,15 @@ pub(crate) struct SubjectSearch {
     pub(crate) count: usize,
 }
 
-impl SubjectSearch {
-    /// The number of subjects or tags that it looks for.
-    fn keys(&self) -> usize {
-        let of_tags = |tags: &TagFilter| tags.alternatives().map(|it| it.keys().count()).sum();
-        self.filter.tags().map_or(self.filter.patterns().len(), of_tags)
-    }
+/// The number of subjects or tags that a search looks for.
+fn keys_of(filter: &OperationFilter) -> usize {
+    let of_tags = |tags: &TagFilter| tags.alternatives().map(|it| it.keys().count()).sum();
+    filter.tags().map_or(filter.patterns().len(), of_tags)
+}
 
-    /// A search for a prefix may go through a whole file.
-    fn is_bounded(&self) -> bool {
-        self.filter.tags().is_some() || self.filter.patterns().iter().all(|pattern| !pattern.is_prefix)
-    }
+/// A search for a prefix may go through a whole file.
+fn is_bounded(filter: &OperationFilter) -> bool {
+    filter.tags().is_some() || filter.patterns().iter().all(|pattern| !pattern.is_prefix)
 }
 
 impl SubjectIndex {
@@ -52,9 +51,9 @@ impl SubjectIndex {
 
     /// The matches of each search in ascending order, or `None` if the index alone cannot tell them.
     pub(crate) async fn search_many(&self, searches: &[SubjectSearch]) -> Vec<Option<Vec<OperationIndex>>> {
-        let subjects: usize = searches.iter().map(SubjectSearch::keys).sum();
+        let subjects: usize = searches.iter().map(|search| keys_of(&search.filter)).sum();
         let in_place = |search: &SubjectSearch| {
-            let is_cheap = subjects <= SUBJECTS_IN_PLACE_MAX && search.is_bounded();
+            let is_cheap = subjects <= SUBJECTS_IN_PLACE_MAX && is_bounded(&search.filter);
             is_cheap.then(|| self.0.search_whole(search, DiskWait::Forbidden))?
         };
         let mut matches: Vec<_> = searches.iter().map(in_place).collect();
@@ -69,6 +68,22 @@ impl SubjectIndex {
             }
         }
         matches
+    }
+
+    /// Like [`SubjectIndex::search`] for one match, but without a change of thread if that is quick.
+    pub(crate) async fn search_first(
+        &self,
+        filter: &OperationFilter,
+        range: LogSearchRange,
+    ) -> Result<IndexSearchResult, IndexShutdownError> {
+        if is_bounded(filter) && keys_of(filter) <= SUBJECTS_IN_PLACE_MAX {
+            let found = self.0.search(filter, range, 1, DiskWait::Forbidden);
+            let is_complete = |indexes: &Vec<_>| !indexes.is_empty() || range.beyond(found.reached).is_none();
+            if found.indexes.as_ref().is_some_and(is_complete) {
+                return Ok(found);
+            }
+        }
+        self.search(filter, range, 1).await
     }
 
     /// Returns nothing if the process shuts down.

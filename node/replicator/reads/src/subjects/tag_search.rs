@@ -14,9 +14,9 @@ use super::range::{IndexSearchResult, LogSearchRange, NearestSubjectMatchCollect
 use super::searched_part::SearchedPart;
 use crate::disk_wait::DiskWait;
 
-/// The search for an alternative ends early after this many blocks, beyond one for each tag. Two frequent tags may never occur together.
+/// A search ends early after this many blocks beyond one for each tag, which its alternatives share. Two frequent tags may never occur together.
 const BLOCKS_MAX: usize = 512;
-/// The same for a search that holds up other tasks.
+/// Each alternative may read this many, also in a search that holds up other tasks.
 const BLOCKS_IN_PLACE_MAX: usize = 6;
 /// A block of the list of subjects has this many operations.
 const SUBJECT_BLOCK_OPERATIONS: usize = 256;
@@ -92,9 +92,10 @@ impl TagAlternativeSearch<'_> {
         }
         let mut lists: Vec<_> = tags.keys().map(|tag| (tag, PostingBlock::default())).collect();
         let mut subjects = self.filter.names_subjects().then(PostingBlock::default);
+        let alternatives = self.filter.tags().map_or(1, |tags| tags.alternatives().len());
         let blocks_max = lists.len()
             + match self.part.wait {
-                DiskWait::Allowed => BLOCKS_MAX,
+                DiskWait::Allowed => (BLOCKS_MAX / alternatives).max(BLOCKS_IN_PLACE_MAX),
                 DiskWait::Forbidden => BLOCKS_IN_PLACE_MAX,
             };
         let full = found.len().saturating_add(count);

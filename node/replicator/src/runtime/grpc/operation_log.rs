@@ -149,7 +149,6 @@ impl OperationLogService {
         if request.limit > 0 && request.last > 0 {
             return Err(wire::invalid("give limit or last, not both"));
         }
-        check_times(request.since_micros, request.until_micros)?;
         // With `last` or a time, whether dropped operations matter is known only later.
         if request.last == 0 && request.since_micros == 0 {
             let from = OperationIndex(request.from_index.max(1));
@@ -278,7 +277,6 @@ impl OperationLog for OperationLogService {
             &request.tags,
             visibility,
         )?;
-        check_times(request.since_micros, request.until_micros)?;
         if request.until_micros.is_some() && !request.until_current {
             return Err(wire::invalid("until_micros ends a read: give until_current too"));
         }
@@ -549,15 +547,6 @@ fn filter(
     filter
         .and_then(|subjects| Ok(OperationFilter::tagged(subjects, TagFilter::parse(tags)?)))
         .map_err(|invalid| wire::invalid(&invalid.to_string()))
-}
-
-fn check_times(since_micros: u64, until_micros: Option<u64>) -> Result<(), Status> {
-    if until_micros.is_some_and(|until| until < since_micros) {
-        return Err(wire::invalid(
-            "until is before since: give a later end, or an earlier start",
-        ));
-    }
-    Ok(())
 }
 
 /// `None` if the request has no time.

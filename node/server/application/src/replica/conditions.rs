@@ -31,8 +31,10 @@ const ATTEMPTS_MAX: u8 = 3;
 /// This many lookups count as one attempt if each brings the search for a filter forward.
 const STEPS_PER_ATTEMPT: u8 = 64;
 /// The conditions of a submission need at most this many comparisons with an operation. While requests wait, each new operation adds as
-/// many to the next turn, so that the first of them gains on the end of the log, however fast that moves.
+/// many to the next turn, so that the first of them gains on the end of the log.
 const COMPARISONS_PER_OPERATION_MAX: u64 = 2 * CONDITIONS_MAX as u64;
+/// Heartbeats wait for the turn, so it gets at most this many more.
+const ADDED_COMPARISONS_MAX: u64 = 1 << 19;
 /// The next turn is due at once, but time has to pass.
 const TURN_DELAY: Duration = Duration::from_micros(1);
 const LOOKUP_MISSING: ProposalRejection = ProposalRejection::NotAppended(
@@ -184,8 +186,10 @@ impl RaftReplica {
                 .recent
                 .get_or_insert_with(|| RecentOperations::of(log));
         }
-        if self.subject_table().is_some() || request.proposals.iter().any(Proposal::has_conditions) {
+        if request.proposals.iter().any(Proposal::has_conditions) {
             self.prepare_subject_table();
+        } else {
+            self.evict_subjects();
         }
         let undecided = UndecidedRequest {
             request,
@@ -193,6 +197,13 @@ impl RaftReplica {
             steps_left: ATTEMPTS_MAX * STEPS_PER_ATTEMPT,
         };
         self.continue_or_queue(now, undecided);
+    }
+
+    /// Keeps the table bounded, if there is one. It has to precede whatever adds subjects or tags.
+    pub(super) fn evict_subjects(&mut self) {
+        if self.subject_table().is_some() {
+            self.prepare_subject_table();
+        }
     }
 
     /// Builds the table if there is none. Subjects are evicted only here, so that the floor stands still while a request is decided.
@@ -266,7 +277,8 @@ impl RaftReplica {
             return;
         }
         self.raft.expire(now);
-        self.comparisons_left += last.since(last_before) * COMPARISONS_PER_OPERATION_MAX;
+        let added = last.since(last_before) * COMPARISONS_PER_OPERATION_MAX;
+        self.comparisons_left += added.min(ADDED_COMPARISONS_MAX);
         while self.comparisons_left > 0
             && let Some(undecided) = self.conditions_mut().comparing.pop_front()
         {

@@ -126,6 +126,7 @@ impl RaftReplica {
         operations: &SubmissionOperations,
         submitter: SubmitterIdentity,
     ) -> LogIndex {
+        self.evict_subjects();
         let operations = operations.storable_at(self.feature_level());
         let submission = Submission::new(operations, submitter, self.next_time(now));
         let at = self.raft.append(Payload::Submission(submission));

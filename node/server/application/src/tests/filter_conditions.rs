@@ -233,3 +233,19 @@ fn level_without_tags_refuses_them_and_replaces_such_an_output() {
         );
     }
 }
+
+#[test]
+fn outputs_alone_do_not_grow_the_table() {
+    let (mut cluster, leader) = forgetful();
+    for after in 0..20 {
+        let operations = &operations(&[&format!("outputs/{after}|id:{after}")]);
+        let now = cluster.now;
+        cluster
+            .raft(leader)
+            .append_own(now, OwnEntry::Outputs { after, operations })
+            .unwrap();
+        cluster.flush(leader);
+        cluster.deliver();
+    }
+    assert!(cluster.raft(leader).condition_counts().0 <= 4);
+}

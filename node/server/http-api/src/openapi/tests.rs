@@ -60,7 +60,9 @@ fn names(text: &str) -> Vec<Vec<String>> {
 #[test]
 fn generated_clients_keep_their_names_and_the_order_of_arguments() {
     let current = names(&generate());
-    for line in include_str!("released_names.txt").lines() {
+    // The one break, which the changelog has: a condition on a filter has no subject.
+    let promised = include_str!("released_names.txt").replace("Condition subject!", "Condition subject");
+    for line in promised.lines() {
         let released: Vec<_> = line.split(' ').map(str::to_owned).collect();
         let added = current.iter().find_map(|names| names.strip_prefix(&released[..]));
         let added = added.unwrap_or_else(|| panic!("these released names have changed: {line}"));

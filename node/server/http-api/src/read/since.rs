@@ -45,7 +45,6 @@ pub(super) async fn resolve(
         let read = v1::ReadRequest {
             since_micros,
             limit,
-            until_micros: None,
             ..read
         };
         calls.read(&read, ReadResponseFormat::Data).await?.next().await?

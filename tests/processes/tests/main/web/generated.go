@@ -27,7 +27,7 @@ func main() {
 			{Subject: raftlog.PtrString("a"), Data: raftlog.PtrString("é")},
 			{Subject: raftlog.PtrString("a"), DataBase64: raftlog.PtrString("/w==")},
 		},
-		Conditions: []raftlog.Condition{{Subject: "a", UnchangedSince: 0}},
+		Conditions: []raftlog.Condition{{Subject: raftlog.PtrString("a"), UnchangedSince: 0}},
 	}
 	appended := must(api.AppendSubmission(ctx).Submission(submission).Wait("executed").Execute())
 	fmt.Println("appended", appended.FirstIndex, appended.Count, len(appended.Results))

@@ -36,6 +36,7 @@ rules:
   - {who: {commonName: globex}, may: [submit, read, consume], prefixes: [globex/, acmex/, shared/globex/]}
   - {who: {commonName: careless}, may: [read], prefixes: [tenant1]}
   - {who: {commonName: viewer}, may: [read]}
+  - {who: {commonName: producer}, may: [submit]}
   - {who: {commonName: ops}, may: [admin]}
   - {who: {serviceAccount: shop/checkout}, may: [read]}
 ";

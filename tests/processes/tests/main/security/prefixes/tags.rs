@@ -58,6 +58,21 @@ pub(super) async fn stay_within_prefixes(at: ServiceAddress, certificates: &Test
         expected
     );
 
+    // A conflict names an operation, so the permission to submit everything is not enough.
+    let producer = certificates.client("producer", SystemTime::now());
+    let conditions = [
+        condition("", "globex/", ""),
+        condition("", "", "course:1"),
+        condition("new", "", ""),
+    ];
+    let of_producer = append(at, &producer, request(conditions.map(|it| tagged("", Some(it)))))
+        .await
+        .unwrap();
+    assert_eq!(
+        of_producer.iter().map(|it| &it.error_reason).collect::<Vec<_>>(),
+        [reason::FORBIDDEN, reason::FORBIDDEN, ""]
+    );
+
     let mut log = OperationLogClient::new(channel(at, &acme).await);
     let by_tag = |prefixes| ReadRequest {
         subject_prefixes: texts(prefixes),
