@@ -38,7 +38,7 @@ await test("an append stores what fits", api.context.bind(incoming, async () => 
   assert.deepEqual(await stored("b"), [{}]);
 }));
 
-await test("tags stay, and count towards what fits", api.context.bind(incoming, async () => {
+await test("tags stay, and count towards what fits", { skip: process.env.RAFT_TEST_LAST_RELEASE ? "the last release has no tags" : false }, api.context.bind(incoming, async () => {
   const tags = ["t".repeat(100)];
   for (const data of ["x", new Uint8Array((1 << 20) - 110)]) await client.append({ data, subject: "tagged", tags });
   const { operations } = await client.read({ tags: [tags] });

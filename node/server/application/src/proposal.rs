@@ -113,6 +113,8 @@ pub struct FilterCondition {
     pub filter: Option<OperationFilter>,
     /// With 0, the condition holds only if nothing has matched, or all matches have expired.
     pub unchanged_since: OperationIndex,
+    /// The leader has added it, and needs it to fail: it shows that a prefix with a wildcard is in use.
+    pub(crate) is_probe: bool,
     pub(crate) progress: FilterSearchProgress,
 }
 
@@ -122,6 +124,7 @@ impl FilterCondition {
         Self {
             filter,
             unchanged_since,
+            is_probe: false,
             progress: FilterSearchProgress::default(),
         }
     }

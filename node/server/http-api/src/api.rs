@@ -185,8 +185,14 @@ fn request_kind(request: &Request) -> HttpRequestKind {
     }
 }
 
-/// Rejects the preconditions of HTTP, which the API does not support. A client that sends one relies on it, so it must not be ignored.
+/// Rejects the preconditions of HTTP, which the API does not support. A client that sends one relies on it, so it must not be ignored. The
+/// same holds for the header in which responses have tags.
 fn reject_preconditions(headers: &HeaderMap) -> Result<(), HttpProblem> {
+    if headers.contains_key(crate::model::endpoints::TAGS_RESPONSE_HEADER) {
+        return Err(HttpProblem::invalid(
+            "the header Raftlog-Tags is only for responses: give each tag as a parameter, as in ?tag=a&tag=b",
+        ));
+    }
     let is_precondition = |name: &&HeaderName| [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE].contains(name);
     headers.keys().find(is_precondition).map_or(Ok(()), |name| {
         Err(HttpProblem::invalid(format!(

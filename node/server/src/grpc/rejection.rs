@@ -429,8 +429,8 @@ fn condition_expired(cutoff: u64) -> Status {
         Code::FailedPrecondition,
         reason::CONDITION_TOO_OLD,
         format!(
-            "the subject of a condition may have had operations after unchanged_since, but those through {cutoff} have expired; read the \
-             subject again, and decide again"
+            "a condition may select operations after unchanged_since, but those through {cutoff} have expired; read \
+             again, and decide again"
         ),
         [
             ("first_index", (cutoff + 1).to_string()),

@@ -32,7 +32,7 @@ async fn raftctl_appends_on_conditions_and_reads_by_subject() {
     }
     let many = "x\n".repeat(1_025);
     for (line, stdin, code, word) in [
-        (&*format!("{create} x"), "", 5, "o/1 has changed, last at index 2"),
+        (&*format!("{create} x"), "", 5, "o/1 has changed at index 2"),
         (&format!("{create} --atomic -"), "x\ny\n", 5, "o/1 has changed"),
         (&format!("{create} --atomic -"), "\n", 2, "no operation"),
         (&format!("{create} x y"), "", 2, "--atomic"),

@@ -166,6 +166,12 @@ async fn the_last_release_opens_the_directories_and_leaves_the_flag_remembered()
     let volumes = TestVolume::mount_each(1, 64);
     let mut cluster = released.start_upgraded(with_flag(&volumes)).await;
     assert_eq!(first_index_after_snapshots(&cluster).await, 1);
+    // A snapshot would find the disk full before the submission does.
+    cluster
+        .wait_for_all("the last snapshot", |status| {
+            status.commit_index < status.snapshot_index + 10
+        })
+        .await;
     volumes[&1].fill(0);
     let long = cluster.submit(1, vec![b'.'; 1 << 20]).await;
     let last = long.expect("the reserve has space").index;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use raftlog_client::{Client, Endpoint, Error};
 use raftlog_health::member::promotion_obstacle;
+use raftlog_proto::reason;
 use raftlog_proto::v1::{self, MembershipChange, NodeStatus, membership_change::Change};
 
 use crate::{
@@ -277,8 +278,24 @@ impl<'a> MembershipChangeRunner<'a> {
     async fn apply(self, changes: Vec<Change>) -> Result<(), CliError> {
         let before = configuration_of(&self.status);
         let request = self.request(before.version, changes);
-        let after = self.client.change_membership(request).await?;
+        let after = self.change(request).await?;
         self.print(&before, &after)
+    }
+
+    /// Under load, a learner may fall behind again between its check and its promotion. So that is repeated until the time limit.
+    async fn change(&self, request: v1::ChangeMembershipRequest) -> Result<v1::Configuration, Error> {
+        loop {
+            match self.client.change_membership(request.clone()).await {
+                Err(Error::Refused { reason, .. })
+                    if reason == reason::NOT_CAUGHT_UP
+                        && !request.dry_run
+                        && Instant::now() + POLL_INTERVAL < self.deadline =>
+                {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// The request for these changes, with `--force` and `--dry-run` as the user gave them.
@@ -361,7 +378,7 @@ impl<'a> MembershipChangeRunner<'a> {
             }
         }
         let request = self.request(added.version, exchange);
-        let after = self.client.change_membership(request).await.map_err(|error| {
+        let after = self.change(request).await.map_err(|error| {
             let is_refused = matches!(error, Error::Refused { .. } | Error::Invalid(_));
             let failure = CliError::from(error);
             if !is_refused {

@@ -15,7 +15,7 @@ use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
-use super::filter_conditions::{FilterSearchContext, OutOfComparisons};
+use super::filter_conditions::{FilterSearchContext, OutOfComparisons, add_wildcard_probes};
 use super::waiting::PermanentProposalRejection;
 use crate::proposal::{
     AppendCondition, CONDITIONS_MAX, FilterCondition, Proposal, ProposalBatch, ProposalEffect,
@@ -32,7 +32,7 @@ const ATTEMPTS_MAX: u8 = 3;
 const STEPS_PER_ATTEMPT: u8 = 64;
 /// The conditions of a submission need at most this many comparisons with an operation. While requests wait, each new operation adds as
 /// many to the next turn, so that the first of them gains on the end of the log.
-const COMPARISONS_PER_OPERATION_MAX: u64 = 2 * CONDITIONS_MAX as u64;
+const COMPARISONS_PER_OPERATION_MAX: u64 = 3 * CONDITIONS_MAX as u64;
 /// Heartbeats wait for the turn, so it gets at most this many more.
 const ADDED_COMPARISONS_MAX: u64 = 1 << 19;
 /// The next turn is due at once, but time has to pass.
@@ -43,6 +43,9 @@ const LOOKUP_MISSING: ProposalRejection = ProposalRejection::NotAppended(
 const GUARDS_NOTHING: ProposalRejection = ProposalRejection::InvalidOperation(
     "the subject of a condition ends in '/' or has a wildcard, and has no events, so the condition guards nothing, as it applies to one \
      subject and no prefix: to guard all subjects that begin with a text, give it in the condition's prefixes",
+);
+const PREFIX_GUARDS_NOTHING: ProposalRejection = ProposalRejection::InvalidOperation(
+    "a prefix of a condition has a wildcard, and has no events, so the condition guards nothing: give only the text before the wildcard",
 );
 
 /// The part of a leader's state that decides conditions.
@@ -180,6 +183,7 @@ impl RaftReplica {
     /// Takes a request on a leader.
     pub(super) fn look_up_and_decide(&mut self, now: MonotonicTime, mut request: ProposalBatch) {
         if filter_conditions(&mut request).next().is_some() {
+            request.proposals.iter_mut().for_each(add_wildcard_probes);
             let (hooks, log) = self.raft.application_mut();
             hooks
                 .conditions
@@ -411,9 +415,9 @@ impl RaftReplica {
 
     /// Checks conditions. Returns `Ok(None)` if all hold, `Ok(Some(_))` for a rejection that a retry would not change, and `Err` if a lookup
     /// is missing, so that a retry may succeed. A condition that fails takes precedence over those that cannot be decided.
-    pub(super) fn check_conditions(
-        &self,
-        proposal: &Proposal,
+    pub(super) fn check_conditions<'a>(
+        &'a self,
+        proposal: &'a Proposal,
         searched: Option<&CompletedSubjectLookup>,
     ) -> Result<Option<PermanentProposalRejection>, ProposalRejection> {
         let conditions = &proposal.conditions;
@@ -432,24 +436,29 @@ impl RaftReplica {
                 "unchanged_since is above the last index of the log: give an index that a read of this cluster has returned",
             )));
         }
+        let filter_verdict = |condition: &'a FilterCondition| {
+            let context = self.filter_context();
+            condition
+                .verdict(context.expect("a request with filter conditions has begun the recent operations"))
+        };
+        let subject_probes =
+            prefix_probes(proposal).map(|it| (self.last_change(&it, searched), GUARDS_NOTHING));
+        let wildcard_probes = filters.iter().filter(|it| it.is_probe);
+        let wildcard_probes = wildcard_probes.map(|it| (filter_verdict(it).0, PREFIX_GUARDS_NOTHING));
         let mut verdict = Ok(None);
-        for probe in prefix_probes(proposal) {
-            match self.last_change(&probe, searched) {
+        for (change, if_unused) in subject_probes.chain(wildcard_probes) {
+            match change {
                 LastSubjectChange::At(_) => {}
                 LastSubjectChange::Unknown => verdict = Err(LOOKUP_MISSING),
                 LastSubjectChange::None | LastSubjectChange::Dropped(_) | LastSubjectChange::Expired(_) => {
-                    return Ok(rejected(GUARDS_NOTHING));
+                    return Ok(rejected(if_unused));
                 }
             }
         }
         let of_subjects = conditions
             .iter()
             .map(|it| (self.last_change(it, searched), Cow::Borrowed(&*it.subject)));
-        let of_filters = filters.iter().map(|condition| {
-            let context = self.filter_context();
-            condition
-                .verdict(context.expect("a request with filter conditions has begun the recent operations"))
-        });
+        let of_filters = filters.iter().filter(|it| !it.is_probe).map(filter_verdict);
         for (change, subject) in of_subjects.chain(of_filters) {
             match change {
                 LastSubjectChange::None => {}
@@ -566,12 +575,18 @@ fn prefix_probes(proposal: &Proposal) -> impl Iterator<Item = AppendCondition> {
         let mut operations = proposal.operations.iter().flat_map(SubmissionOperations::iter);
         operations.any(|(envelope, _)| envelope.subject() == subject)
     };
-    let subjects = proposal.conditions.iter().map(|condition| &condition.subject);
+    let subjects = proposal.conditions.iter().map(|condition| &*condition.subject);
     subjects
+        .chain(
+            proposal
+                .filter_conditions
+                .iter()
+                .flat_map(FilterCondition::subjects),
+        )
         .filter(|subject| subject.ends_with('/') || before_wildcard(subject).is_some())
         .filter(move |subject| !appends_to(subject))
         .map(|subject| AppendCondition {
-            subject: subject.clone(),
+            subject: subject.to_owned(),
             unchanged_since: OperationIndex(0),
         })
 }

@@ -7,12 +7,13 @@
 
 use std::borrow::Cow;
 
-use raftlog_model::attributes::OperationFilter;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationFilter, SubjectPattern, before_wildcard};
 use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_planted::plant;
 
 use super::conditions::LastSubjectChange;
-use crate::proposal::{FilterCondition, FilterLookup, FilterLookupResult};
+use crate::proposal::{FilterCondition, FilterLookup, FilterLookupResult, Proposal};
 use crate::recent_operations::RecentOperations;
 use crate::subjects::SubjectLastIndexCache;
 
@@ -46,7 +47,50 @@ pub(super) struct FilterSearchContext<'a> {
 /// The turn has no comparisons left, so a search continues in a later one.
 pub(super) struct OutOfComparisons;
 
+/// A prefix with a wildcard is probably a slip, unless the proposal appends to it or it has operations. Adds a probe for each prefix that
+/// needs such operations.
+pub(super) fn add_wildcard_probes(proposal: &mut Proposal) {
+    let appends_to = |prefix: &str| {
+        let mut envelopes = proposal.operations.iter().flat_map(SubmissionOperations::parts);
+        envelopes.any(|(envelope, _)| {
+            EncodedSubjectAndHeaders::subject_of(envelope).starts_with(prefix.as_bytes())
+        })
+    };
+    let prefixes = proposal
+        .filter_conditions
+        .iter()
+        .flat_map(FilterCondition::prefixes);
+    let probes: Vec<_> = prefixes
+        .filter(|prefix| before_wildcard(prefix).is_some() && !appends_to(prefix))
+        .map(|prefix| FilterCondition {
+            is_probe: true,
+            ..FilterCondition::new(
+                OperationFilter::of_prefixes(&[prefix.to_owned()]),
+                OperationIndex(0),
+            )
+        })
+        .collect();
+    proposal.filter_conditions.extend(probes);
+}
+
 impl FilterCondition {
+    /// The subjects of its filter.
+    pub(super) fn subjects(&self) -> impl Iterator<Item = &str> {
+        self.patterns()
+            .filter(|it| !it.is_prefix)
+            .filter_map(|it| str::from_utf8(&it.text).ok())
+    }
+
+    fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.patterns()
+            .filter(|it| it.is_prefix)
+            .filter_map(|it| str::from_utf8(&it.text).ok())
+    }
+
+    fn patterns(&self) -> impl Iterator<Item = &SubjectPattern> {
+        self.filter.iter().flat_map(OperationFilter::patterns)
+    }
+
     /// Passes what the table rules out. Returns the last operation that may match, unless the search is over.
     fn narrow(&mut self, context: FilterSearchContext<'_>) -> Option<OperationIndex> {
         let FilterSearchContext { table, last, .. } = context;

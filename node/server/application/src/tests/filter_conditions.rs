@@ -249,3 +249,27 @@ fn outputs_alone_do_not_grow_the_table() {
     }
     assert!(cluster.raft(leader).condition_counts().0 <= 4);
 }
+
+#[test]
+fn wildcard_that_guards_nothing_is_refused() {
+    let (mut cluster, leader) = RaftTestCluster::with_leader(|_| {});
+    let mut subject_with_tags = guarded(4, &["a/2"], "t", 0);
+    subject_with_tags.filter_conditions[0].filter =
+        OperationFilter::of_request(&["a/".into()], &[], &["t".into()]).unwrap();
+    let request = vec![
+        guarded(1, &["a/1"], "a/*/", 0),
+        guarded(2, &["a/*/1"], "a/*/", 0),
+        guarded(3, &["b"], "a/*/", 1),
+        subject_with_tags,
+    ];
+    cluster.append(leader, request);
+    cluster.run(Duration::from_secs(1));
+    let is_refused = |id| {
+        matches!(
+            cluster.outcome(id),
+            Some(Err(ProposalRejection::InvalidOperation(_)))
+        )
+    };
+    assert_eq!([1, 4].map(is_refused), [true; 2]);
+    assert_eq!([2, 3].map(|id| cluster.outcome(id)), [Some(Ok(1)), Some(Ok(2))]);
+}

@@ -41,7 +41,7 @@ pub(crate) fn read(
             let index = number(&outcome, "index");
             let change = match one_line(&subject, MESSAGE_CHARS_MAX).as_str() {
                 "" => format!("the operation at index {index} matches it"),
-                subject => format!("{subject} has changed, last at index {index}"),
+                subject => format!("{subject} has changed at index {index}"),
             };
             let message = format!(
                 "the condition failed: {change} [{}]; nothing was appended, read it again",

@@ -119,6 +119,10 @@ async fn reject(http: &TestHttpClient) {
         let forged = http.request(line, &[("raftlog-header-$tags", "a")], "x").await;
         forged.problem(400, "INVALID_OPERATION");
     }
+    let as_in_responses = http
+        .request("POST /v1/operations", &[("raftlog-tags", "a")], "x")
+        .await;
+    as_in_responses.problem(400, "INVALID_REQUEST");
     let alternatives: Vec<_> = (0..33).map(|number| [number.to_string()]).collect();
     let condition = json!({"tags": alternatives, "unchanged_since": 10});
     let submission = json!({"operations": [{"data": "x"}], "conditions": [condition, condition]});

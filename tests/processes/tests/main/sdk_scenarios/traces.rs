@@ -27,7 +27,10 @@ fn typescript_carries_traces_through_the_log() {
 pub(super) fn pass_with_both_versions(command: &mut Command) {
     pass(command, binaries::path("raftctl"));
     let released = ReleasedBinaries::unpack();
-    pass(command, &released.path("raftctl"));
+    pass(
+        command.env("RAFT_TEST_LAST_RELEASE", "yes"),
+        &released.path("raftctl"),
+    );
 }
 
 pub(super) fn pass(command: &mut Command, raftctl: &Path) {
