@@ -12,7 +12,7 @@ pub const NOT_APPENDED: &str = "NOT_APPENDED";
 pub const BACKPRESSURE: &str = "BACKPRESSURE";
 /// The leader's disk is full. Nothing was appended.
 pub const DISK_FULL: &str = "DISK_FULL";
-/// The operation is empty or too long, or its `client_id`, subject, headers or conditions are invalid. Nothing was appended.
+/// The operation is empty or too long, or its `client_id`, subject, tags, headers or conditions are invalid. Nothing was appended.
 pub const INVALID_OPERATION: &str = "INVALID_OPERATION";
 /// The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been.
 pub const SESSION_EXPIRED: &str = "SESSION_EXPIRED";
@@ -76,8 +76,8 @@ pub const FORBIDDEN: &str = "FORBIDDEN";
 /// The cluster's feature level is too low for the call. The message names the member that holds the level back, if there is one.
 /// Nothing was appended.
 pub const FEATURE_UNAVAILABLE: &str = "FEATURE_UNAVAILABLE";
-/// An operation with the subject of a condition has an index above `unchanged_since`. The metadata have the `subject` and its last `index`.
-/// Nothing was appended.
+/// An operation that a condition selects has an index above `unchanged_since`. The metadata have its `subject` and its `index`. For a
+/// condition on one subject, it is the last such operation. Nothing was appended.
 pub const CONDITION_FAILED: &str = "CONDITION_FAILED";
 /// The history does not reach back to `unchanged_since`, and `first_index` in the metadata is where it begins. Nothing was appended.
 pub const CONDITION_TOO_OLD: &str = "CONDITION_TOO_OLD";
@@ -88,7 +88,7 @@ pub const IDEMPOTENCY_KEY_REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
 pub const NOT_APPLICABLE: &str = "NOT_APPLICABLE";
 /// No consumer has this name. Nothing was changed.
 pub const NO_SUCH_CONSUMER: &str = "NO_SUCH_CONSUMER";
-/// The consumer exists with another order or filter, or with a longer delay. Nothing was changed.
+/// The consumer exists with another order, filter or tags, or with a longer delay. Nothing was changed.
 pub const CONSUMER_DIFFERS: &str = "CONSUMER_DIFFERS";
 /// The cluster or the owner has the maximum number of consumers. Nothing was changed.
 pub const TOO_MANY_CONSUMERS: &str = "TOO_MANY_CONSUMERS";

@@ -212,6 +212,10 @@ impl ReceivedTimeRange {
 
 /// The head of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each is a flag of the stored head, and they are independent"
+)]
 pub struct ArchiveObjectHeader {
     /// The format of the object.
     pub format: ArchiveObjectFormat,

@@ -25,7 +25,7 @@ impl HistoryRpc for CopyOperationsRequest {
             to_index: self.to.0,
             selection: None,
             wanted: Some(Wanted::Copy(true)),
-            tags: Default::default(),
+            tags: Vec::new(),
         }
     }
 

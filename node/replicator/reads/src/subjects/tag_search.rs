@@ -5,7 +5,7 @@
 //!
 //! Operations are named by their distance from the start of the range, so both directions are the same.
 
-use raftlog_model::attributes::{OperationFilter, Tags};
+use raftlog_model::attributes::{OperationFilter, TagFilter, Tags};
 use raftlog_model::ids::OperationIndex;
 
 use super::cutoffs::cutoff_of;
@@ -31,7 +31,7 @@ pub(super) fn search_tags(
     count: usize,
 ) -> Result<IndexSearchResult, IndexFileReadError> {
     let mut distances = Vec::new();
-    for tags in filter.tags().into_iter().flat_map(|tags| tags.alternatives()) {
+    for tags in filter.tags().into_iter().flat_map(TagFilter::alternatives) {
         let search = TagAlternativeSearch {
             part,
             filter,

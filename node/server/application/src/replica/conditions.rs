@@ -289,7 +289,7 @@ impl RaftReplica {
             let proposals = undecided.request.proposals.len();
             match self.continue_request(now, undecided) {
                 Some(rest) if rest.request.proposals.len() == proposals => {
-                    self.conditions_mut().comparing.push_front(rest)
+                    self.conditions_mut().comparing.push_front(rest);
                 }
                 Some(rest) => self.conditions_mut().comparing.push_back(rest),
                 None => {}

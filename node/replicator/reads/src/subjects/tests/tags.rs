@@ -227,7 +227,10 @@ fn watch_is_woken_by_a_tag_without_a_subject() {
             .reader()
             .read(OperationIndex(1), OperationFilter::tagged(None, tags));
         assert!(cursor.is_idle());
-        process.commit(&["".into(), "|a".into(), "|a,b,c".into(), "s|b".into()], random);
+        process.commit(
+            &[String::new(), "|a".into(), "|a,b,c".into(), "s|b".into()],
+            random,
+        );
         let first = loop {
             match cursor.step().await.unwrap() {
                 ReadCursorOutcome::Found(batch) => break batch.span.first,
