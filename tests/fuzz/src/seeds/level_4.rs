@@ -119,6 +119,7 @@ fn declared() -> Vec<u8> {
         ..Default::default()
     };
     let declare = call(Request::Declare(v1::DeclareConsumerRequest {
+        guarded_name: String::new(),
         name: NAME.into(),
         settings: Some(settings),
         update: true,

@@ -74,6 +74,7 @@ fn declare(worker: &str, prefixes: &[&str]) -> FuzzInputChunk {
         ..Default::default()
     };
     call(Request::Declare(v1::DeclareConsumerRequest {
+        guarded_name: String::new(),
         name: NAME.into(),
         settings: Some(settings),
         update: true,
