@@ -34,7 +34,8 @@ public class Generated {
     for (Long from = 1L; from != null; ) {
       var page =
           api.readOperations(
-              from, 1L << 40, 1L, null, null, null, null, null, true, null, null, null, null, null);
+              from, 1L << 40, 1L, null, null, null, null, null, true, null, null, null, null, null,
+              null, null);
       for (var operation : page.getOperations()) {
         System.out.printf(
             "%d %b %b%n",

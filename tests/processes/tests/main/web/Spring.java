@@ -38,11 +38,12 @@ public class Spring {
             .source("/shop")
             .type("paid");
     event.putAdditionalProperty("data", Map.of("total", 7));
-    System.out.printf("event %d%n", api.appendCloudEvent(event, null, null, null).getIndex());
+    System.out.printf("event %d%n", api.appendCloudEvent(event, null, null, null, null).getIndex());
 
     var page =
         api.readOperations(
-            null, null, null, null, null, null, null, null, true, null, null, null, null, null);
+            null, null, null, null, null, null, null, null, true, null, null, null, null, null,
+            null, null);
     System.out.printf("read %d%n", page.getOperations().size());
   }
 
