@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde_json::json;
 
 use crate::{SUBJECT_BYTES_MAX, v1};
 
@@ -126,8 +127,8 @@ impl<'a> ScheduleSubject<'a> {
         data: &[u8],
         headers: BTreeMap<String, String>,
     ) -> v1::NewOperation {
-        let zone = time_zone.map_or_default(|name| format!(",\"time_zone\":{}", json_string(name)));
-        let line = format!("{{\"cron\":{}{zone}}}\n", json_string(cron));
+        let zone = time_zone.map_or_default(|name| format!(",\"time_zone\":{}", json!(name)));
+        let line = format!("{{\"cron\":{}{zone}}}\n", json!(cron));
         self.operation(&line, data, headers)
     }
 
@@ -157,15 +158,6 @@ impl fmt::Display for ScheduleSubject<'_> {
             self.subject, self.name
         )
     }
-}
-
-/// A library for JSON would be a dependency of every client, for this alone.
-fn json_string(text: &str) -> String {
-    let escaped = text.chars().map(|letter| match letter {
-        '"' | '\\' | '\0'..='\x1f' => format!("\\u{:04x}", u32::from(letter)),
-        _ => letter.to_string(),
-    });
-    format!("\"{}\"", escaped.collect::<String>())
 }
 
 /// The subject to which an operation belongs for permissions and erasure: `S` for `$schedule/S#N`, and otherwise its own.
