@@ -108,7 +108,7 @@ pub fn decode(table: &ReplicatedKvTable) -> Result<BTreeMap<Arc<str>, StoredCons
         }
         rows.retain(|subject, row| consumer.is_open(subject, row));
         consumer.rows = rows;
-        let mut groups = consumer.groups.clone();
+        let mut groups = std::mem::take(&mut consumer.groups);
         groups.retain(|name, row| consumer.has_backlog(name, *row));
         consumer.groups = groups;
     }

@@ -39,6 +39,12 @@ pub(crate) enum BacklogOperationPlacement {
     OnlyInLog,
 }
 
+impl BacklogOperationPlacement {
+    pub(crate) fn in_cache_if(caches: bool) -> Self {
+        if caches { Self::InCache } else { Self::OnlyInLog }
+    }
+}
+
 /// How the position treats a match that its queue would cache if the caches were not full.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum CacheFullPolicy {
@@ -261,14 +267,7 @@ impl DeliveryBacklog {
                 return;
             }
             let caches = would_cache && !is_long && !is_full;
-            self.pass(
-                source,
-                if caches {
-                    BacklogOperationPlacement::InCache
-                } else {
-                    BacklogOperationPlacement::OnlyInLog
-                },
-            );
+            self.pass(source, BacklogOperationPlacement::in_cache_if(caches));
         }
     }
 
@@ -282,14 +281,7 @@ impl DeliveryBacklog {
             let has_room =
                 queue.cached_bytes < budget / ONE_QUEUE_DIVISOR && self.queues.cached_bytes() < budget;
             let caches = queue.is_healthy() && has_room;
-            self.pass(
-                source,
-                if caches {
-                    BacklogOperationPlacement::InCache
-                } else {
-                    BacklogOperationPlacement::OnlyInLog
-                },
-            );
+            self.pass(source, BacklogOperationPlacement::in_cache_if(caches));
         }
     }
 

@@ -57,7 +57,7 @@ impl UncountedOperations {
     /// Adds a count to the depth of the queue or backlog. A partial depth is complete after the last count.
     fn add_to_depth(&self, count: u64, is_last: bool, backlog: &mut DeliveryBacklog) {
         let add = |depth: &mut QueueDepth| {
-            // One that was closed and opened again meanwhile knows its depth.
+            // A queue or backlog that was closed and opened again meanwhile knows its depth.
             if depth.is_partial {
                 depth.count += count.cast_signed();
                 depth.is_partial = !is_last;

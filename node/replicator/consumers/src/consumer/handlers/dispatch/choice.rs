@@ -197,14 +197,8 @@ impl LeaseDispatcher<'_> {
                     return;
                 }
                 let has_room = self.backlog.queues.cached_bytes() < search.budget / PASSED_DIVISOR;
-                self.backlog.pass(
-                    source,
-                    if has_room {
-                        BacklogOperationPlacement::InCache
-                    } else {
-                        BacklogOperationPlacement::OnlyInLog
-                    },
-                );
+                self.backlog
+                    .pass(source, BacklogOperationPlacement::in_cache_if(has_room));
             } else if self.backlog.is_table_full(source) {
                 return;
             }

@@ -282,14 +282,8 @@ impl<'a> LeaseDispatcher<'a> {
                 std::ptr::eq(next, queue)
                     || (next.is_healthy() && next.cached_bytes < budget / ONE_QUEUE_DIVISOR)
             });
-            self.backlog.pass(
-                source,
-                if caches {
-                    BacklogOperationPlacement::InCache
-                } else {
-                    BacklogOperationPlacement::OnlyInLog
-                },
-            );
+            self.backlog
+                .pass(source, BacklogOperationPlacement::in_cache_if(caches));
         }
         pull.operations_max
     }

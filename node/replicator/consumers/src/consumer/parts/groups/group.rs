@@ -1,4 +1,4 @@
-//! One group, and its backlog. The backlog's indexes divide the group's operations into ranges:
+//! A group and its backlog. The backlog's indexes divide the group's operations into ranges:
 //!
 //! | range | its operations are |
 //! | --- | --- |

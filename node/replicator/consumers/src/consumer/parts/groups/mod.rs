@@ -172,7 +172,7 @@ impl SubjectGroupTable {
         self.grouping().is_some_and(|it| it.max_leases.is_some())
     }
 
-    pub(crate) fn is_at_limit(&self, group: &SubjectGroup) -> bool {
+    fn is_at_limit(&self, group: &SubjectGroup) -> bool {
         let limit = self.grouping().and_then(|it| it.max_leases);
         limit.is_some_and(|limit| group.leased >= limit.get())
     }
@@ -284,8 +284,9 @@ impl SubjectGroupTable {
     }
 
     fn index_entry(&self, slot: GroupSlot, group: &SubjectGroup) -> GroupIndexEntry {
-        let is_limited = group.has_work() && self.is_at_limit(group);
-        let turn = (group.has_work() && !is_limited).then_some(GroupTurn {
+        let has_work = group.has_work();
+        let is_limited = has_work && self.is_at_limit(group);
+        let turn = (has_work && !is_limited).then_some(GroupTurn {
             priority: Reverse(group.priority),
             number: group.turn,
             slot,
