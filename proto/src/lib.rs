@@ -7,6 +7,7 @@ mod codec;
 #[cfg(feature = "grpc")]
 pub mod error;
 mod executor_kind;
+pub mod groups;
 #[cfg(feature = "grpc")]
 pub mod http2;
 #[cfg(feature = "grpc")]

@@ -5,12 +5,11 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use raftlog_model::attributes::check_subject;
+use raftlog_proto::groups::{GROUP_DEPTH_MAX, PRIORITIES_MAX};
 use raftlog_proto::v1;
 
 use crate::calls::{ConsumerRejection, require};
 
-const DEPTH_MAX: u32 = 8;
-const PRIORITIES_MAX: usize = 64;
 /// All prefixes of priorities together are no longer than the longest filter, so that a consumer with its queues fits into a checkpoint.
 const PRIORITIES_BYTES_MAX: usize = 16 << 10;
 const SEGMENT_END: char = '/';
@@ -37,17 +36,13 @@ impl ConsumerGrouping {
             .group_depth
             .map_or(present.map(Self::depth), NonZeroU32::new);
         let Some(depth) = depth else {
-            let has_priorities = given
-                .priorities
-                .as_ref()
-                .is_some_and(|it| !it.by_prefix.is_empty());
             require(
-                !has_priorities && given.max_leases_per_group() == 0,
+                !given.uses_groups(),
                 "priorities and max_leases_per_group need groups: give a group_depth, such as 2 for the group jobs/acme/",
             )?;
             return Ok(None);
         };
-        require(depth.get() <= DEPTH_MAX, "group_depth is 0 to 8")?;
+        require(depth.get() <= GROUP_DEPTH_MAX, "group_depth is 0 to 8")?;
         let priorities = match &given.priorities {
             Some(given) => checked_priorities(&given.by_prefix, depth)?,
             None => present.map_or_default(|it| Arc::clone(&it.priorities)),

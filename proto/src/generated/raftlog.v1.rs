@@ -4269,7 +4269,7 @@ pub struct SubjectProgress {
     /// If the consumer has groups: that of the subject, as Group.name.
     #[prost(string, optional, tag = "12")]
     pub group: ::core::option::Option<::prost::alloc::string::String>,
-    /// If the state is READY or BEHIND: what holds the subject's group back.
+    /// If the state is READY or BEHIND: the reason why the subject's group waits.
     #[prost(enumeration = "GroupWait", tag = "13")]
     pub group_wait: i32,
 }
@@ -4772,7 +4772,7 @@ impl ConsumerOrder {
         }
     }
 }
-/// What keeps a group from its next lease, besides the turns of other groups.
+/// The reason why a group waits for its next lease, besides the turns of other groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum GroupWait {

@@ -71,7 +71,7 @@ func (ConsumerOrder) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{0}
 }
 
-// What keeps a group from its next lease, besides the turns of other groups.
+// The reason why a group waits for its next lease, besides the turns of other groups.
 type GroupWait int32
 
 const (
@@ -964,7 +964,7 @@ type SubjectProgress struct {
 	Deferred bool `protobuf:"varint,11,opt,name=deferred,proto3" json:"deferred,omitempty"`
 	// If the consumer has groups: that of the subject, as Group.name.
 	Group *string `protobuf:"bytes,12,opt,name=group,proto3,oneof" json:"group,omitempty"`
-	// If the state is READY or BEHIND: what holds the subject's group back.
+	// If the state is READY or BEHIND: the reason why the subject's group waits.
 	GroupWait     GroupWait `protobuf:"varint,13,opt,name=group_wait,json=groupWait,proto3,enum=raftlog.v1.GroupWait" json:"group_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftlog_client::{Client, Error};
-use raftlog_proto::v1::{Group, GroupWait, ListGroupsRequest, ListGroupsResponse};
+use raftlog_proto::v1::{Group, ListGroupsRequest, ListGroupsResponse};
 use raftlog_time::UnixMicros;
 
 /// The largest page of the leader.
@@ -42,15 +42,6 @@ pub(crate) async fn list(
 pub(crate) fn continuation(page: &ListGroupsResponse, after: u64) -> Option<u64> {
     let last = page.groups.last()?.oldest_pending_index;
     (page.more && last > after).then_some(last)
-}
-
-/// What holds a group back, by its name in the HTTP API.
-pub(crate) fn wait_name(group: &Group) -> Option<&'static str> {
-    match group.wait() {
-        GroupWait::Unspecified => None,
-        GroupWait::Limit => Some("limit"),
-        GroupWait::Priority => Some("priority"),
-    }
 }
 
 /// The age of the oldest pending operation of a group; `None` if its time is not known.

@@ -6,6 +6,7 @@ use anyhow::{anyhow, ensure};
 use clap::{Args, ValueEnum};
 use raftlog_client::Error;
 use raftlog_proto::{
+    groups::GROUP_DEPTH_MAX,
     rate::OperationRate,
     reason,
     v1::{
@@ -25,8 +26,6 @@ use crate::{
 pub(crate) const STARTS: &str = "first|new|INDEX|TIME";
 /// The longest delay that a cluster accepts.
 const DELAY_MAX: Duration = Duration::from_hours(400 * 24);
-/// The largest group depth that a cluster accepts.
-const GROUP_DEPTH_MAX: i64 = 8;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ConsumerDeclarationFlags {
@@ -68,7 +67,7 @@ pub(crate) struct ConsumerDeclarationFlags {
     max_rate: Option<OperationRate>,
     /// Subjects with the same first N segments, each ending in /, are a group, and groups take turns; up to 8, or 0 for the order of the
     /// log. Only 0 can be changed [default: that of the consumer, at first 0]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=GROUP_DEPTH_MAX), allow_negative_numbers = true)]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=i64::from(GROUP_DEPTH_MAX)), allow_negative_numbers = true)]
     group_depth: Option<u32>,
     /// Priority of the groups that begin with PREFIX, such as jobs/urgent/=1; higher ones go first, and other groups have 0. May be
     /// repeated, and replaces all earlier priorities [default: those of the consumer, at first none]

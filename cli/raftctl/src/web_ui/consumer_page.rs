@@ -143,7 +143,7 @@ fn group(listed: Group) -> UiConsumerGroup {
         },
         oldest_pending_index: listed.oldest_pending_index,
         leased: listed.leased,
-        wait: groups::wait_name(&listed),
+        wait: listed.wait().name(),
         name: listed.name,
     }
 }

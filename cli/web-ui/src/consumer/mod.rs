@@ -120,7 +120,7 @@ pub struct UiConsumerGroup {
     pub oldest_pending_index: u64,
     /// The number of its leases that run.
     pub leased: u32,
-    /// What holds it back, as in the HTTP API.
+    /// The reason why it waits, as in the HTTP API.
     pub wait: Option<&'static str>,
 }
 

@@ -1,4 +1,4 @@
-//! What a client's setting does to a pending series, and what its firing appends.
+//! The effect of a client's setting on a pending series, and the operations that its firing appends.
 
 use std::collections::BTreeMap;
 

@@ -42,7 +42,7 @@ pub use json::UserTimestamp;
 pub use layer::{HttpApiLayer, HttpGrpcDispatcher};
 pub use metrics::HttpApiMetrics;
 pub use model::consumer_responses::{
-    ConsumerGroupJson, ConsumerJson, ConsumerQueueJson, ConsumerSubjectProgressJson,
+    ConsumerGroupListJson, ConsumerJson, ConsumerQueueJson, ConsumerSubjectProgressJson,
 };
 pub use model::status::PromisedStatusJson;
 pub use settings::{HostName, HttpApiConfig, WebOrigin};

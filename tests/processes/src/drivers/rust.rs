@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
-use raftlog_client::consumer::{Consumer, GroupWait, ListGroupsRequest};
+use raftlog_client::consumer::{Consumer, ListGroupsRequest};
 use raftlog_client::{
     Append, AppendError, Client, Command, CommandError, Credentials, Cron, Endpoint, Error, Filter,
     LoggedOperation, NewOperation, Options, ScheduleDueTime, ScheduleListQuery, Selection, WaitFor,
@@ -367,7 +367,7 @@ async fn groups(client: &Client, call: &Value) -> Result<Value, Error> {
             request.after_index = it.oldest_pending_index;
             groups.push(json!({
                 "group": it.name, "priority": it.priority, "pending": it.pending, "oldest_pending_index": it.oldest_pending_index,
-                "leased": it.leased, "wait": wait_name(it.wait()),
+                "leased": it.leased, "wait": it.wait().name(),
             }));
         }
         if !page.more {
@@ -382,17 +382,9 @@ async fn explain_group(client: &Client, call: &Value) -> Result<Value, Error> {
     let queue = consumer.queue.unwrap_or_default();
     let status = consumer.status.unwrap_or_default();
     Ok(json!({
-        "group": queue.group, "group_wait": wait_name(queue.group_wait()), "limited_by": status.limited_by().setting(),
+        "group": queue.group, "group_wait": queue.group_wait().name(), "limited_by": status.limited_by().setting(),
         "backlogged_groups": status.backlogged_groups, "too_many_groups": status.too_many_groups,
     }))
-}
-
-fn wait_name(wait: GroupWait) -> Option<&'static str> {
-    match wait {
-        GroupWait::Unspecified => None,
-        GroupWait::Limit => Some("limit"),
-        GroupWait::Priority => Some("priority"),
-    }
 }
 
 fn filter(given: &Value) -> Filter {

@@ -103,7 +103,7 @@ pub fn run_tagged_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage
     complete_run(begin, prints_story)
 }
 
-/// One of those scenarios, with or without the pool, in which consumers have groups.
+/// A scenario that the seed chooses, with or without the pool, in which consumers have groups.
 pub fn run_grouped_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, InvariantViolation> {
     let begin = || {
         let mut run = ConsumerSimRun::new(seed, any_scenario(seed));

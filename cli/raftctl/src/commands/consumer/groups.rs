@@ -4,10 +4,9 @@ use std::io::Write as _;
 
 use raftlog_client::Client;
 use raftlog_health::{HealthFindingKind, ObservedConsumer, words};
-use raftlog_http_api::ConsumerGroupJson;
+use raftlog_http_api::ConsumerGroupListJson;
 use raftlog_proto::v1::{Group, ListGroupsResponse};
 use raftlog_time::UnixMicros;
-use serde::Serialize;
 
 use super::{args::ConsumerGroupsArgs, render::or_dash};
 use crate::{
@@ -18,13 +17,6 @@ use crate::{
         output::{BufferedStdout, OutputFormat, table},
     },
 };
-
-/// The response of the HTTP API.
-#[derive(Serialize)]
-struct ConsumerGroupsReport<'a> {
-    groups: Vec<ConsumerGroupJson<'a>>,
-    more: bool,
-}
 
 pub(super) async fn run(
     client: &Client,
@@ -40,14 +32,10 @@ pub(super) async fn run(
     };
     let is_text = matches!(format, OutputFormat::Table | OutputFormat::Raw);
     if !(is_text && listed.groups.is_empty()) {
-        let report = ConsumerGroupsReport {
-            groups: listed.groups.iter().map(ConsumerGroupJson::of).collect(),
-            more: listed.more,
-        };
         let names: Vec<&str> = listed.groups.iter().map(|group| group.name.as_str()).collect();
         BufferedStdout::stdout().result(
             format,
-            &report,
+            &ConsumerGroupListJson::of(&listed),
             || render(&listed.groups, raftlog_process::clock::wall()),
             || names.join("\n"),
         )?;
@@ -72,7 +60,7 @@ fn render(all: &[Group], now: UnixMicros) -> String {
             group.oldest_pending_index.to_string(),
             group.priority.to_string(),
             group.leased.to_string(),
-            groups::wait_name(group).unwrap_or("-").to_owned(),
+            group.wait().name().unwrap_or("-").to_owned(),
         ]
     };
     let titles = [

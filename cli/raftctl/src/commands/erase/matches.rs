@@ -61,7 +61,7 @@ pub(super) struct ErasureMatches {
     /// The consumers whose number may be too high, because they have backlogs of groups.
     #[serde(skip)]
     estimated: BTreeSet<String>,
-    /// One of the operations is a setting or an event of a series.
+    /// The operations include a setting or an event of a series.
     #[serde(skip)]
     pub(super) has_series: bool,
 }

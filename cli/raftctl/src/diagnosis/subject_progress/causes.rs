@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use raftlog_consumer_model::grouping::group_of;
+use raftlog_consumer_model::grouping::{SHALLOW_GROUP, group_of};
 use raftlog_health::{HealthFindingKind, ObservedConsumer, words};
 use raftlog_proto::v1::{
     ConsumerFilter, ConsumerLimit, ConsumerOrder, GroupWait, Queue, SubjectProgress, SubjectState,
@@ -165,7 +165,7 @@ impl SubjectDiagnosis<'_> {
     fn group_wait(&self) -> Option<SubjectWaitCause> {
         let name = self.name;
         let group = match self.queue.group.as_deref()? {
-            "" => "the group of the shorter subjects".to_owned(),
+            SHALLOW_GROUP => "the group of the shorter subjects".to_owned(),
             group => format!("its group {}", quote(group.as_bytes())),
         };
         match self.queue.group_wait() {

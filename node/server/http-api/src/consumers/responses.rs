@@ -66,13 +66,7 @@ pub(super) fn response(response: &ConsumerResponse, postponements: usize) -> Res
             };
             endpoints::LIST_QUEUES.response(ok, &list)
         }
-        ConsumerResponse::Groups(it) => {
-            let list = ConsumerGroupListJson {
-                groups: it.groups.iter().map(ConsumerGroupJson::of).collect(),
-                more: it.more,
-            };
-            endpoints::LIST_GROUPS.response(ok, &list)
-        }
+        ConsumerResponse::Groups(it) => endpoints::LIST_GROUPS.response(ok, &ConsumerGroupListJson::of(it)),
     }
 }
 
@@ -252,14 +246,23 @@ impl<'a> ConsumerSubjectProgressJson<'a> {
             next_attempt_time: TimestampJson(progress.next_attempt_time_micros),
             out_of_range: progress.out_of_range,
             group: progress.group.as_deref(),
-            group_wait: wait_name(progress.group_wait()),
+            group_wait: progress.group_wait().name(),
+        }
+    }
+}
+
+impl<'a> ConsumerGroupListJson<'a> {
+    /// The JSON of a page of groups.
+    pub fn of(page: &'a v1::ListGroupsResponse) -> Self {
+        Self {
+            groups: page.groups.iter().map(ConsumerGroupJson::of).collect(),
+            more: page.more,
         }
     }
 }
 
 impl<'a> ConsumerGroupJson<'a> {
-    /// The JSON of a group with pending operations.
-    pub fn of(group: &'a v1::Group) -> Self {
+    fn of(group: &'a v1::Group) -> Self {
         Self {
             group: &group.name,
             priority: group.priority,
@@ -267,16 +270,8 @@ impl<'a> ConsumerGroupJson<'a> {
             oldest_pending_index: group.oldest_pending_index,
             oldest_pending_time: TimestampJson(group.oldest_pending_time_micros),
             leased: group.leased,
-            wait: wait_name(group.wait()),
+            wait: group.wait().name(),
         }
-    }
-}
-
-fn wait_name(wait: v1::GroupWait) -> Option<&'static str> {
-    match wait {
-        v1::GroupWait::Unspecified => None,
-        v1::GroupWait::Limit => Some("limit"),
-        v1::GroupWait::Priority => Some("priority"),
     }
 }
 

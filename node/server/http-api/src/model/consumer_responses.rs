@@ -217,7 +217,7 @@ pub struct ConsumerSubjectProgressJson<'a> {
     /// The group of the subject; absent if the consumer has no groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<&'a str>,
-    /// What holds the group back: limit or priority; otherwise absent. Expect further values.
+    /// The reason why the group waits: limit or priority; otherwise absent. Expect further values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) group_wait: Option<&'static str>,
 }
@@ -225,7 +225,7 @@ pub struct ConsumerSubjectProgressJson<'a> {
 /// A group of subjects that has pending operations.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "ConsumerGroup"))]
-pub struct ConsumerGroupJson<'a> {
+pub(crate) struct ConsumerGroupJson<'a> {
     /// The segments that its subjects share, such as jobs/acme/; empty for the subjects that have fewer than `group_depth`.
     pub(crate) group: &'a str,
     pub(crate) priority: i32,
@@ -237,7 +237,7 @@ pub struct ConsumerGroupJson<'a> {
     pub(crate) oldest_pending_time: TimestampJson,
     /// The number of its leases that run.
     pub(crate) leased: u32,
-    /// What holds the group back besides the turns of others: null, limit or priority. Expect further values.
+    /// The reason why the group waits, besides the turns of others: null, limit or priority. Expect further values.
     pub(crate) wait: Option<&'static str>,
 }
 
@@ -287,7 +287,7 @@ pub(crate) struct ConsumerQueueListJson<'a> {
 /// A page of groups.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "GroupList"))]
-pub(crate) struct ConsumerGroupListJson<'a> {
+pub struct ConsumerGroupListJson<'a> {
     pub(crate) groups: Vec<ConsumerGroupJson<'a>>,
     /// Whether further groups follow the last `oldest_pending_index`.
     pub(crate) more: bool,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use raftlog_proto::groups::PRIORITIES_MAX;
 use raftlog_proto::rate::{OperationRate, RateFormatError};
 use raftlog_proto::v1::{ConsumerStart, consumer_start::At};
 use serde::de::value::MapAccessDeserializer;
@@ -21,8 +22,6 @@ const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), 
 const DAYS: (&str, u64) = ("d", 86_400_000);
 /// The longest delay has this many digits in milliseconds. As many days still fit into a `u64`.
 const DIGITS_MAX: usize = 11;
-/// Maximum number of prefixes with a priority.
-pub(crate) const PRIORITIES_MAX: usize = 64;
 
 /// A duration in milliseconds. It appears as a whole number of the longest unit that allows one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use raftlog_model::attributes::{TAG_ALTERNATIVES_MAX, TAG_BYTES_MAX, TAGS_MAX};
+use raftlog_proto::groups::PRIORITIES_MAX;
 use raftlog_proto::{FILTERS_MAX, SUBJECT_BYTES_MAX};
 use schemars::generate::SchemaSettings;
 use schemars::transform::transform_subschemas;
@@ -10,7 +11,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
 use crate::json::{Base64Json, TimestampJson};
-use crate::model::consumer_values::{ConsumerStartJson, DurationJson, PRIORITIES_MAX, PrioritiesJson};
+use crate::model::consumer_values::{ConsumerStartJson, DurationJson, PrioritiesJson};
 use crate::model::filter::FilterList;
 use crate::model::route::{OpenApiDocumentBody, RawBytesBody};
 use crate::model::submissions::{CloudEventBody, HEADERS_MAX};

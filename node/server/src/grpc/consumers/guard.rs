@@ -6,8 +6,8 @@
 use std::mem::take;
 
 use raftlog_model::feature::FeatureLevel;
+use raftlog_proto::v1::DeclareConsumerRequest;
 use raftlog_proto::v1::consumer_call::Request;
-use raftlog_proto::v1::{ConsumerSettings, DeclareConsumerRequest};
 use raftlog_proto::{error, reason};
 use tonic::{Code, Status};
 
@@ -20,19 +20,12 @@ fn has_tags(declaration: &DeclareConsumerRequest) -> bool {
     tags.is_some_and(|tags| !tags.alternatives.is_empty())
 }
 
-fn has_groups(settings: &ConsumerSettings) -> bool {
-    let priorities = settings.priorities.as_ref();
-    settings.group_depth() > 0
-        || settings.max_leases_per_group() > 0
-        || priorities.is_some_and(|it| !it.by_prefix.is_empty())
-}
-
-/// What an earlier version would drop from a declaration, and the level that it needs.
+/// The feature that an earlier version would drop from a declaration, and the level that it needs.
 fn gated_feature(declaration: &DeclareConsumerRequest) -> Option<(&'static str, FeatureLevel)> {
     if has_tags(declaration) {
         return Some(("tags", FeatureLevel::TAGS));
     }
-    has_groups(declaration.settings.as_ref()?).then_some(GROUPS)
+    declaration.settings.as_ref()?.uses_groups().then_some(GROUPS)
 }
 
 /// Rejects the request of a gRPC client that would work here, but lose its tags at an earlier version. Groups are accepted with `name`:
@@ -98,7 +91,7 @@ fn unavailable((feature, needed): (&str, FeatureLevel)) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_proto::v1::{ConsumerPriorities, ConsumerTags, ListGroupsRequest};
+    use raftlog_proto::v1::{ConsumerPriorities, ConsumerSettings, ConsumerTags, ListGroupsRequest};
 
     use super::*;
 

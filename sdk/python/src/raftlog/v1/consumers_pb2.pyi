@@ -54,7 +54,7 @@ class _GroupWaitEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_GroupWait.V
     """A group with a higher priority has work."""
 
 class GroupWait(_GroupWait, metaclass=_GroupWaitEnumTypeWrapper):
-    """What keeps a group from its next lease, besides the turns of other groups."""
+    """The reason why a group waits for its next lease, besides the turns of other groups."""
 
 GROUP_WAIT_UNSPECIFIED: GroupWait.ValueType  # 0
 GROUP_WAIT_LIMIT: GroupWait.ValueType  # 1
@@ -548,7 +548,7 @@ class SubjectProgress(_message.Message):
     group: _builtins.str
     """If the consumer has groups: that of the subject, as Group.name."""
     group_wait: Global___GroupWait.ValueType
-    """If the state is READY or BEHIND: what holds the subject's group back."""
+    """If the state is READY or BEHIND: the reason why the subject's group waits."""
     def __init__(
         self,
         *,

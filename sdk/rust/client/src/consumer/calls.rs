@@ -404,14 +404,8 @@ impl Client {
 }
 
 fn has_tags_or_groups(settings: &v1::ConsumerSettings) -> bool {
-    let priorities = settings.priorities.as_ref();
-    settings
-        .tags
-        .as_ref()
-        .is_some_and(|it| !it.alternatives.is_empty())
-        || settings.group_depth() > 0
-        || priorities.is_some_and(|it| !it.by_prefix.is_empty())
-        || settings.max_leases_per_group() > 0
+    let tags = settings.tags.as_ref();
+    tags.is_some_and(|it| !it.alternatives.is_empty()) || settings.uses_groups()
 }
 
 fn is_consumer_name(name: &str) -> bool {

@@ -51,7 +51,7 @@ struct BegunJobs {
     of_new_tenant: watch::Sender<(u64, u64)>,
 }
 
-/// What the job of a new tenant has waited for.
+/// The wait of a new tenant's job.
 #[derive(Clone, Copy, Debug, Default)]
 struct NewTenantWait {
     /// From the call of the append.
@@ -181,7 +181,7 @@ async fn time_new_tenant(
     })
 }
 
-/// What the leader has needed since the consumer exists.
+/// The resources that the leader has needed since the consumer exists.
 async fn footprint(cluster: &BenchCluster, begun: &BegunJobs) -> Result<BenchSample> {
     let leader = cluster.leader().await?;
     let peak = |role| {
