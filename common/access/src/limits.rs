@@ -107,6 +107,11 @@ impl PrefixAccessLimits {
         texts.iter().try_for_each(check)
     }
 
+    /// Whether the client may read this subject. A schedule counts as its owning subject.
+    pub fn may_read(&self, subject: &str) -> bool {
+        self.granted.covers(Permission::Read, subject)
+    }
+
     fn is_unlimited(&self, permission: Permission) -> bool {
         self.granted.unlimited.include(permission)
     }

@@ -1,5 +1,8 @@
 //! Gives the series in a client's submission their due times. The leader reads the pending series first, and appends only if their
 //! schedules are unchanged since. Otherwise a firing in between would come twice, or a cancellation would go unnoticed.
+//!
+//! A client that may not read a schedule must not learn whether it has guessed its data, tags or headers. So its setting is always appended,
+//! and keeps the pending due time whenever it has the same expression and zone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,12 +11,14 @@ use bytes::Bytes;
 use raftlog_model::attributes::EncodedSubjectAndHeaders;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::schedule::{given_data, sets_series};
-use raftlog_model::submission::{InvalidSubmissionOperations, SubmissionOperations};
+use raftlog_model::submission::{InvalidSubmissionOperations, OPERATION_BYTES_MAX, SubmissionOperations};
 use raftlog_planted::plant;
 use raftlog_proto::v1::PendingSeries;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::history_requests::PendingSeriesResponse;
-use raftlog_replicate_log::schedule::{SCHEDULE_AHEAD_MAX, ScheduleRecord, ScheduleSetting, ScheduleTime};
+use raftlog_replicate_log::schedule::{
+    ORIGINAL_SET_TIME, SCHEDULE_AHEAD_MAX, ScheduleRecord, ScheduleSetting, ScheduleTime,
+};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
@@ -46,17 +51,20 @@ pub struct DatedSubmission {
 }
 
 impl DatedSubmission {
-    /// `read` has to cover the [`series_subjects`] of the operations.
+    /// `read` has to cover the [`series_subjects`] of the operations. `may_read` tells whether their client may read a schedule.
     pub fn new(
         operations: &SubmissionOperations,
         read: &PendingSeriesResponse,
         now: UnixMicros,
         calendars: &mut SeriesCalendarCache,
+        may_read: impl Fn(&str) -> bool,
     ) -> Result<Self, InvalidSeriesSubmission> {
         let mut dated: Vec<_> = operations.iter().collect();
         let mut unchanged_since = BTreeMap::new();
-        // For each schedule so far, the pending series if no operation has changed it.
+        // For each schedule so far, the pending series if its due time still holds.
         let mut kept: BTreeMap<String, Option<&PendingSeries>> = BTreeMap::new();
+        // Equal data would have made the submission this much longer.
+        let mut unlinked_bytes = 0;
         for ((envelope, data), number) in dated.iter_mut().zip(1..).filter(|((it, _), _)| it.is_schedule()) {
             let subject = envelope.subject();
             let pending = kept
@@ -74,23 +82,40 @@ impl DatedSubmission {
             let invalid = |why| InvalidSeriesSubmission::Series(number, why);
             let calendar = calendars.get(series).map_err(invalid)?;
             let first = first_due(setting, calendar, now).map_err(|why| invalid(why.into()))?;
-            *pending =
-                pending.filter(|it| it.digest == digest(envelope, data) && is_plausible(it, calendar, now));
+            let is_equal = pending.is_some_and(|it| has_digest(it, &digest(envelope, data)));
+            *pending = pending.filter(|it| {
+                let has_same_times = it.cron == series.cron && it.time_zone == series.time_zone;
+                has_same_times && (is_equal || !may_read(subject)) && is_plausible(it, calendar, now)
+            });
             let due = pending.map_or(first, |it| UnixMicros(it.due_time_micros));
             plant!(EqualSeriesPostponed, let due = first);
-            let follows = pending.map(|it| OperationIndex(it.index));
-            *data = setting.encode_occurrence(due, follows);
+            let replaced = pending.map(|it| OperationIndex(it.index));
+            *data = setting.encode_occurrence(due, replaced);
+            if replaced.is_some() && !is_equal {
+                // An erasure of the earlier data must not reach this setting.
+                let unlinked = setting.encode_occurrence(due, None);
+                unlinked_bytes += data.len() - unlinked.len();
+                *data = unlinked;
+            }
             // A condition with the index of a setting also fails if that is erased.
             unchanged_since
                 .entry(subject.to_owned())
-                .or_insert(follows.unwrap_or(read.through));
+                .or_insert(replaced.unwrap_or(read.through));
         }
         plant!(SeriesSetUnconditionally, unchanged_since.clear());
-        let repeats = kept.into_values().flatten().next().filter(|_| dated.len() == 1);
+        let sizes = dated
+            .iter()
+            .map(|(envelope, data)| envelope.text_bytes() + data.len());
+        if sizes.sum::<usize>() + unlinked_bytes > OPERATION_BYTES_MAX {
+            return Err(InvalidSubmissionOperations::Size.into());
+        }
+        let repeats = kept.into_values().flatten().next();
         Ok(Self {
             operations: SubmissionOperations::new(&dated)?,
             unchanged_since,
-            repeats: repeats.cloned(),
+            repeats: repeats
+                .filter(|it| dated.len() == 1 && may_read(&it.subject))
+                .cloned(),
         })
     }
 }
@@ -123,6 +148,11 @@ fn digest(envelope: &EncodedSubjectAndHeaders, data: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&hash.to_le_bytes())
 }
 
+/// An application declares an imported series without the header of the import.
+fn has_digest(pending: &PendingSeries, digest: &Bytes) -> bool {
+    pending.digest == digest || pending.original_digest == digest
+}
+
 /// The schedules that these checked operations set as series.
 pub fn series_subjects(operations: &SubmissionOperations) -> impl Iterator<Item = String> {
     operations
@@ -133,13 +163,20 @@ pub fn series_subjects(operations: &SubmissionOperations) -> impl Iterator<Item 
 
 /// Describes the latest operation of a schedule, if that is the setting of a series.
 pub fn pending_series(latest: &LogOperation) -> Option<PendingSeries> {
-    let setting = ScheduleSetting::of(latest).filter(|it| it.series.is_some())?;
+    let mut setting = ScheduleSetting::of(latest)?;
+    let series = setting.series.clone()?;
     let attributes = latest.attributes.as_ref()?;
+    let due_time = setting.due_time(attributes.time);
+    let is_imported = setting.headers.remove(ORIGINAL_SET_TIME).is_some();
+    let original = is_imported.then(|| ScheduleRecord::Setting(setting).encode());
     Some(PendingSeries {
         subject: latest.subject().to_owned(),
         index: latest.index.0,
         time_micros: attributes.time.0,
-        due_time_micros: setting.due_time(attributes.time).0,
+        due_time_micros: due_time.0,
         digest: digest(&attributes.envelope, &latest.data),
+        original_digest: original.map_or_default(|data| digest(&attributes.envelope, &data)),
+        cron: series.cron,
+        time_zone: series.time_zone,
     })
 }

@@ -1850,6 +1850,7 @@ pub struct SubmissionOutcome {
     #[prost(string, repeated, tag = "11")]
     pub next_times: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The submission's only operation sets a series that was pending already, so nothing was appended. first_index is that of its setting.
+    /// It is never set for a client that may not read the subject: its setting is appended, and keeps the pending due time.
     #[prost(bool, tag = "12")]
     pub unchanged: bool,
 }
@@ -7019,6 +7020,13 @@ pub struct PendingSeries {
     /// Equal series have equal digests.
     #[prost(bytes = "bytes", tag = "5")]
     pub digest: ::prost::bytes::Bytes,
+    /// If an import has copied the series: its digest without the header that the import has added.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub original_digest: ::prost::bytes::Bytes,
+    #[prost(string, tag = "7")]
+    pub cron: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub time_zone: ::prost::alloc::string::String,
 }
 /// Operations that have set or cancelled schedules.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7660,7 +7668,7 @@ pub struct ScheduleBatch {
     /// No schedule before this time was pending at the last search. Absent before the first search of the epoch.
     #[prost(uint64, optional, tag = "5")]
     pub reached_time_micros: ::core::option::Option<u64>,
-    /// Why the last search has failed, if it has.
+    /// Why the last search has failed, if it has, or why a series waits.
     #[prost(enumeration = "ScheduleWalkObstacle", tag = "6")]
     pub obstacle: i32,
 }
@@ -8007,6 +8015,8 @@ pub enum ScheduleWalkObstacle {
     NotIndexed = 1,
     /// A read of the log has failed.
     Unreadable = 2,
+    /// A due series waits, because the replicator cannot compute its next time.
+    NoNextTime = 3,
 }
 impl ScheduleWalkObstacle {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -8018,6 +8028,7 @@ impl ScheduleWalkObstacle {
             Self::Unspecified => "SCHEDULE_WALK_OBSTACLE_UNSPECIFIED",
             Self::NotIndexed => "SCHEDULE_WALK_OBSTACLE_NOT_INDEXED",
             Self::Unreadable => "SCHEDULE_WALK_OBSTACLE_UNREADABLE",
+            Self::NoNextTime => "SCHEDULE_WALK_OBSTACLE_NO_NEXT_TIME",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8026,6 +8037,7 @@ impl ScheduleWalkObstacle {
             "SCHEDULE_WALK_OBSTACLE_UNSPECIFIED" => Some(Self::Unspecified),
             "SCHEDULE_WALK_OBSTACLE_NOT_INDEXED" => Some(Self::NotIndexed),
             "SCHEDULE_WALK_OBSTACLE_UNREADABLE" => Some(Self::Unreadable),
+            "SCHEDULE_WALK_OBSTACLE_NO_NEXT_TIME" => Some(Self::NoNextTime),
             _ => None,
         }
     }

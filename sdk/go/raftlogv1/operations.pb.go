@@ -1466,6 +1466,7 @@ type SubmissionOutcome struct {
 	// offset of its zone.
 	NextTimes []string `protobuf:"bytes,11,rep,name=next_times,json=nextTimes,proto3" json:"next_times,omitempty"`
 	// The submission's only operation sets a series that was pending already, so nothing was appended. first_index is that of its setting.
+	// It is never set for a client that may not read the subject: its setting is appended, and keeps the pending due time.
 	Unchanged     bool `protobuf:"varint,12,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

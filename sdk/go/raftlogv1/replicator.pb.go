@@ -144,6 +144,8 @@ const (
 	ScheduleWalkObstacle_SCHEDULE_WALK_OBSTACLE_NOT_INDEXED ScheduleWalkObstacle = 1
 	// A read of the log has failed.
 	ScheduleWalkObstacle_SCHEDULE_WALK_OBSTACLE_UNREADABLE ScheduleWalkObstacle = 2
+	// A due series waits, because the replicator cannot compute its next time.
+	ScheduleWalkObstacle_SCHEDULE_WALK_OBSTACLE_NO_NEXT_TIME ScheduleWalkObstacle = 3
 )
 
 // Enum value maps for ScheduleWalkObstacle.
@@ -152,11 +154,13 @@ var (
 		0: "SCHEDULE_WALK_OBSTACLE_UNSPECIFIED",
 		1: "SCHEDULE_WALK_OBSTACLE_NOT_INDEXED",
 		2: "SCHEDULE_WALK_OBSTACLE_UNREADABLE",
+		3: "SCHEDULE_WALK_OBSTACLE_NO_NEXT_TIME",
 	}
 	ScheduleWalkObstacle_value = map[string]int32{
-		"SCHEDULE_WALK_OBSTACLE_UNSPECIFIED": 0,
-		"SCHEDULE_WALK_OBSTACLE_NOT_INDEXED": 1,
-		"SCHEDULE_WALK_OBSTACLE_UNREADABLE":  2,
+		"SCHEDULE_WALK_OBSTACLE_UNSPECIFIED":  0,
+		"SCHEDULE_WALK_OBSTACLE_NOT_INDEXED":  1,
+		"SCHEDULE_WALK_OBSTACLE_UNREADABLE":   2,
+		"SCHEDULE_WALK_OBSTACLE_NO_NEXT_TIME": 3,
 	}
 )
 
@@ -1018,9 +1022,13 @@ type PendingSeries struct {
 	TimeMicros    uint64                 `protobuf:"varint,3,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
 	DueTimeMicros uint64                 `protobuf:"varint,4,opt,name=due_time_micros,json=dueTimeMicros,proto3" json:"due_time_micros,omitempty"`
 	// Equal series have equal digests.
-	Digest        []byte `protobuf:"bytes,5,opt,name=digest,proto3" json:"digest,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Digest []byte `protobuf:"bytes,5,opt,name=digest,proto3" json:"digest,omitempty"`
+	// If an import has copied the series: its digest without the header that the import has added.
+	OriginalDigest []byte `protobuf:"bytes,6,opt,name=original_digest,json=originalDigest,proto3" json:"original_digest,omitempty"`
+	Cron           string `protobuf:"bytes,7,opt,name=cron,proto3" json:"cron,omitempty"`
+	TimeZone       string `protobuf:"bytes,8,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PendingSeries) Reset() {
@@ -1086,6 +1094,27 @@ func (x *PendingSeries) GetDigest() []byte {
 		return x.Digest
 	}
 	return nil
+}
+
+func (x *PendingSeries) GetOriginalDigest() []byte {
+	if x != nil {
+		return x.OriginalDigest
+	}
+	return nil
+}
+
+func (x *PendingSeries) GetCron() string {
+	if x != nil {
+		return x.Cron
+	}
+	return ""
+}
+
+func (x *PendingSeries) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
 }
 
 // Operations that have set or cancelled schedules.
@@ -4381,7 +4410,7 @@ type ScheduleBatch struct {
 	Cursor *ScheduleBatchCursor `protobuf:"bytes,4,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// No schedule before this time was pending at the last search. Absent before the first search of the epoch.
 	ReachedTimeMicros *uint64 `protobuf:"varint,5,opt,name=reached_time_micros,json=reachedTimeMicros,proto3,oneof" json:"reached_time_micros,omitempty"`
-	// Why the last search has failed, if it has.
+	// Why the last search has failed, if it has, or why a series waits.
 	Obstacle      ScheduleWalkObstacle `protobuf:"varint,6,opt,name=obstacle,proto3,enum=raftlog.v1.ScheduleWalkObstacle" json:"obstacle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5810,14 +5839,17 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x11schedule_outcomes\x18\x0f \x03(\v2$.raftlog.v1.ScheduleOperationOutcomeR\x10scheduleOutcomes\x12@\n" +
 	"\x0epending_series\x18\x10 \x03(\v2\x19.raftlog.v1.PendingSeriesR\rpendingSeries\".\n" +
 	"\x10ScheduleSubjects\x12\x1a\n" +
-	"\bsubjects\x18\x01 \x03(\tR\bsubjects\"\xa0\x01\n" +
+	"\bsubjects\x18\x01 \x03(\tR\bsubjects\"\xfa\x01\n" +
 	"\rPendingSeries\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vtime_micros\x18\x03 \x01(\x04R\n" +
 	"timeMicros\x12&\n" +
 	"\x0fdue_time_micros\x18\x04 \x01(\x04R\rdueTimeMicros\x12\x16\n" +
-	"\x06digest\x18\x05 \x01(\fR\x06digest\".\n" +
+	"\x06digest\x18\x05 \x01(\fR\x06digest\x12'\n" +
+	"\x0foriginal_digest\x18\x06 \x01(\fR\x0eoriginalDigest\x12\x12\n" +
+	"\x04cron\x18\a \x01(\tR\x04cron\x12\x1b\n" +
+	"\ttime_zone\x18\b \x01(\tR\btimeZone\".\n" +
 	"\x12ScheduleOperations\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x04R\aindexes\"\x8a\x01\n" +
 	"\x18ScheduleOperationOutcome\x12&\n" +
@@ -6191,11 +6223,12 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x18APPEND_REJECTION_BLOCKED\x10\x01\x12\x1a\n" +
 	"\x16APPEND_REJECTION_EARLY\x10\x02\x12\x1f\n" +
 	"\x1bAPPEND_REJECTION_SUPERSEDED\x10\x03\x12\x1d\n" +
-	"\x19APPEND_REJECTION_OUTDATED\x10\x04*\x8d\x01\n" +
+	"\x19APPEND_REJECTION_OUTDATED\x10\x04*\xb6\x01\n" +
 	"\x14ScheduleWalkObstacle\x12&\n" +
 	"\"SCHEDULE_WALK_OBSTACLE_UNSPECIFIED\x10\x00\x12&\n" +
 	"\"SCHEDULE_WALK_OBSTACLE_NOT_INDEXED\x10\x01\x12%\n" +
-	"!SCHEDULE_WALK_OBSTACLE_UNREADABLE\x10\x02*}\n" +
+	"!SCHEDULE_WALK_OBSTACLE_UNREADABLE\x10\x02\x12'\n" +
+	"#SCHEDULE_WALK_OBSTACLE_NO_NEXT_TIME\x10\x03*}\n" +
 	"\fQueryRefusal\x12\x16\n" +
 	"\x12QUERY_REFUSAL_BUSY\x10\x00\x12\x19\n" +
 	"\x15QUERY_REFUSAL_INVALID\x10\x01\x12\x1e\n" +

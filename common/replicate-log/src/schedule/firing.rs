@@ -20,7 +20,8 @@ use crate::LogOperation;
 pub(super) const FIRED_MARKER_BYTES_MAX: usize = 104;
 
 /// The marker, the future operation and the next setting of a series, or only a marker with the reason why they cannot be a submission. It
-/// is `None` if the operation is no setting. `next_due` gets a series and its due time.
+/// is `None` if the operation is no setting. `next_due` gets a series and its due time. If it finds no next time, the result is `None` too,
+/// because any marker would end the series.
 pub fn firing_of(
     operation: &LogOperation,
     cursor: Option<ScheduleCursor>,
@@ -28,7 +29,12 @@ pub fn firing_of(
 ) -> Option<ScheduleFiring> {
     let setting = ScheduleSetting::of(operation)?;
     let attributes = operation.attributes.as_ref()?;
-    let fired = fired_operations(&setting, attributes, operation.index, cursor, next_due);
+    let due_time = setting.due_time(attributes.time);
+    let next = match &setting.series {
+        Some(series) => Some(next_due(series, due_time)?),
+        None => None,
+    };
+    let fired = fired_operations(&setting, attributes, operation.index, cursor, next);
     let operations = fired.unwrap_or_else(|why| {
         let record = ScheduleRecord::Failed {
             setting: operation.index,
@@ -38,7 +44,7 @@ pub fn firing_of(
         SubmissionOperations::new(&[marker(&attributes.envelope, &record)]).expect("a marker is short")
     });
     Some(ScheduleFiring {
-        due_time: setting.due_time(attributes.time),
+        due_time,
         submitter: attributes.submitter.clone(),
         operations,
     })
@@ -49,7 +55,7 @@ fn fired_operations(
     attributes: &OperationAttributes,
     index: OperationIndex,
     cursor: Option<ScheduleCursor>,
-    next_due: impl FnOnce(&ScheduleSeries, UnixMicros) -> Option<UnixMicros>,
+    next_due: Option<UnixMicros>,
 ) -> Result<SubmissionOperations, InvalidSchedule> {
     let envelope = &attributes.envelope;
     let target = target_subject(envelope.subject())?;
@@ -68,8 +74,7 @@ fn fired_operations(
         cursor,
     };
     let mut operations = vec![marker(envelope, &record), (fired, setting.data.clone())];
-    if let Some(series) = &setting.series {
-        let next = next_due(series, due).ok_or(InvalidSchedule::NoNextTime)?;
+    if let Some(next) = next_due {
         // With the trace context, all events of a series would be one endless trace.
         operations.push((envelope.untraced(), setting.encode_occurrence(next, Some(index))));
     }

@@ -22,3 +22,6 @@ pub use record::{ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSeries, Sc
 pub use request::{
     CRON_BYTES_MAX, CheckedScheduleOperation, InvalidSchedule, TIME_ZONE_BYTES_MAX, stored_operation,
 };
+
+/// The header that an import adds to a schedule. It is not `original-time`, which would make a new event look old to an erasure.
+pub const ORIGINAL_SET_TIME: &str = "original-set-time";

@@ -50,8 +50,6 @@ pub enum InvalidSchedule {
     CronText,
     #[error("time_zone is unknown: give a name from the tz database, such as Europe/Berlin or UTC")]
     TimeZone,
-    #[error("the leader finds no next time for the cron and time_zone of the series: set it again")]
-    NoNextTime,
     #[error("the schedule is due more than ten years ahead: check its time, and the unit")]
     TooDistant,
     #[error("the cancellation of a schedule has no headers: leave them out")]

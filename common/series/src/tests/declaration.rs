@@ -9,8 +9,8 @@ use raftlog_proto::{OPERATION_BYTES_MAX, v1};
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::history_requests::PendingSeriesResponse;
 use raftlog_replicate_log::schedule::{
-    InvalidSchedule, ScheduleCursor, ScheduleKey, ScheduleSetting, ScheduleSubject, ScheduleTime, firing_of,
-    stored_operation,
+    InvalidSchedule, ORIGINAL_SET_TIME, ScheduleCursor, ScheduleKey, ScheduleSetting, ScheduleSubject,
+    ScheduleTime, firing_of, stored_operation,
 };
 use raftlog_time::UnixMicros;
 
@@ -46,6 +46,15 @@ fn declare(
     latest: Option<&LogOperation>,
     now: &str,
 ) -> Result<DatedSubmission, InvalidSeriesSubmission> {
+    declare_as(|_| true, given, latest, now)
+}
+
+fn declare_as(
+    may_read: fn(&str) -> bool,
+    given: &[v1::NewOperation],
+    latest: Option<&LogOperation>,
+    now: &str,
+) -> Result<DatedSubmission, InvalidSeriesSubmission> {
     let stored: Vec<_> = given
         .iter()
         .map(|it| stored_operation(it, time(now)).unwrap())
@@ -60,6 +69,7 @@ fn declare(
         &read,
         time(now),
         &mut SeriesCalendarCache::default(),
+        may_read,
     )
 }
 
@@ -150,6 +160,87 @@ fn only_an_equal_series_repeats_the_pending_one() {
             "{given:?}"
         );
         assert_eq!(dated.unchanged_since, [(SCHEDULE.to_string(), since)].into());
+    }
+}
+
+#[test]
+fn a_client_without_read_gets_the_same_for_equal_and_other_data() {
+    let latest = pending(nightly(&[]));
+    for (given, expected, follows) in [
+        (nightly(&[]), FIRST_DUE, Some(PENDING)),
+        (
+            SCHEDULE.series(NIGHTLY, None, b"y", headers(&[])),
+            FIRST_DUE,
+            None,
+        ),
+        (nightly(&[("type", "report")]), FIRST_DUE, None),
+        (nightly(&[("$tags", "t")]), FIRST_DUE, None),
+        (
+            SCHEDULE.series("30 2 * * 0-6", None, b"x", headers(&[])),
+            SECOND_DUE,
+            None,
+        ),
+        (
+            SCHEDULE.series(NIGHTLY, Some("Europe/London"), b"x", headers(&[])),
+            SECOND_DUE,
+            None,
+        ),
+    ] {
+        let dated = declare_as(|_| false, std::slice::from_ref(&given), Some(&latest), SECOND_DAY).unwrap();
+        assert_eq!(
+            (&dated.repeats, due(&dated)),
+            (&None, time(expected)),
+            "{given:?}"
+        );
+        let since = if expected == FIRST_DUE {
+            PENDING
+        } else {
+            READ_THROUGH
+        };
+        assert_eq!(dated.unchanged_since, [(SCHEDULE.to_string(), since)].into());
+        let series = ScheduleSetting::of(&logged(&dated.operations)).unwrap().series;
+        assert_eq!(
+            series.unwrap().follows,
+            follows,
+            "an erasure reaches only equal data"
+        );
+    }
+}
+
+#[test]
+fn the_limit_of_a_submission_tells_a_client_without_read_nothing() {
+    let latest = pending(nightly(&[]));
+    let other = ScheduleSubject {
+        name: "c",
+        ..SCHEDULE
+    };
+    let fits = |data: &[u8], padding: usize| {
+        let halves = [padding / 2, padding.div_ceil(2)];
+        let [first, second] =
+            halves.map(|bytes| other.setting(ScheduleTime::AtMicros(1), &vec![0; bytes], headers(&[])));
+        let given = [first, second, SCHEDULE.series(NIGHTLY, None, data, headers(&[]))];
+        declare_as(|_| false, &given, Some(&latest), SECOND_DAY).is_ok()
+    };
+    // The range includes the limit, and leaves room for the operations without their computed numbers.
+    let paddings = OPERATION_BYTES_MAX - 170..OPERATION_BYTES_MAX - 135;
+    let [equal, other] = [b"x", b"y"].map(|data| paddings.clone().filter(|it| fits(data, *it)).count());
+    assert!((1..paddings.len()).contains(&equal), "{equal}");
+    assert_eq!(equal, other);
+}
+
+#[test]
+fn the_header_of_an_import_makes_no_other_series() {
+    let imported = |set: &str| nightly(&[(ORIGINAL_SET_TIME, set), ("type", "report")]);
+    let latest = pending(imported(FIRST_DAY));
+    for (given, is_equal) in [
+        (nightly(&[("type", "report")]), true),
+        (imported(FIRST_DAY), true),
+        (nightly(&[]), false),
+        // The import of a later export has to leave its time.
+        (imported(SECOND_DAY), false),
+    ] {
+        let dated = declare(std::slice::from_ref(&given), Some(&latest), SECOND_DAY).unwrap();
+        assert_eq!(dated.repeats.is_some(), is_equal, "{given:?}");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Schedules that are due by the log time, but not yet once it is [corrected](raftlog_model::clock). The walk passes over
-//! them, so that they delay no others, and comes back.
+//! Schedules that are due by the log time, but not yet once it is [corrected](raftlog_model::clock), and series whose next
+//! time this version cannot compute. The walk passes over them, so that they delay no others, and comes back.
 
 use std::time::Duration;
 
@@ -10,6 +10,8 @@ use raftlog_time::UnixMicros;
 
 /// The walk comes back no sooner, because it then reads all held settings again.
 const RETURN_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// A series without a next time waits for another leader. The walk comes back only to see whether it is still pending.
+const UNDATED_RETURN_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HeldSchedules {
@@ -43,6 +45,15 @@ impl HeldSchedules {
             release: due.max(now + RETURN_INTERVAL_MIN),
             lead: corrections.lead.size,
         })
+    }
+
+    /// A series that is due at the log time `now`, and has no next time.
+    pub(crate) fn undated(key: ScheduleKey, now: UnixMicros) -> Self {
+        Self {
+            first: key,
+            release: now + UNDATED_RETURN_INTERVAL,
+            lead: Duration::ZERO,
+        }
     }
 
     pub(crate) fn merged(self, other: Self) -> Self {

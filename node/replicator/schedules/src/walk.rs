@@ -15,7 +15,7 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::proposal::{
     LogEnd, ProposalAnswer, ProposalId, ProposalOutcome, ProposedChange, ReplicatorProposal,
 };
-use raftlog_replicate_log::schedule::{ScheduleFiring, ScheduleKey, firing_of};
+use raftlog_replicate_log::schedule::{ScheduleFiring, ScheduleKey, ScheduleSeries, firing_of};
 use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_series::SeriesCalendarCache;
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -90,6 +90,8 @@ pub(crate) struct ScheduleWalk {
     reached_time: Option<UnixMicros>,
     obstacle: ScheduleWalkObstacle,
     calendars: SeriesCalendarCache,
+    /// The first series that waits because it has no next time, as with a zone that only another version knows.
+    undated: Option<ScheduleKey>,
 }
 
 impl ScheduleWalk {
@@ -112,6 +114,7 @@ impl ScheduleWalk {
             reached_time: None,
             obstacle: ScheduleWalkObstacle::Unspecified,
             calendars: SeriesCalendarCache::default(),
+            undated: None,
         }
     }
 
@@ -302,6 +305,9 @@ impl ScheduleWalk {
     }
 
     fn read_settings(&mut self, now: MonotonicTime, plan: ScheduleRoundPlan) {
+        // This round finds it again, if it is still pending.
+        self.undated
+            .take_if(|key| (self.cursor.position..plan.end).contains(key));
         let Some(first) = plan.keys.first() else {
             self.finish_round(&plan);
             if plan.has_backlog {
@@ -328,15 +334,11 @@ impl ScheduleWalk {
         }
         plan.keys.retain(|key| due.contains_key(&key.index));
         let last = plan.keys.last().copied();
-        let date = self.corrections.date_at(self.time);
         let with_firing = |key: &ScheduleKey| {
             let cursor = self.cursor.cursor_at(plan.end).filter(|_| Some(*key) == last);
             plant!(CursorInEveryMarker, let cursor = self.cursor.cursor_at(plan.end));
             let firing = firing_of(due.get(&key.index)?, cursor, |series, due| {
-                // This firing stands for all occurrences that were missed.
-                let after = due.max(date);
-                plant!(MissedOccurrencesAllFire, let after = due);
-                self.calendars.get(series).ok()?.next_after(after)
+                self.next_due_or_hold(*key, series, due)
             })?;
             Some((*key, firing))
         };
@@ -346,6 +348,27 @@ impl ScheduleWalk {
         self.obstacle = ScheduleWalkObstacle::Unspecified;
         self.phase = ScheduleWalkPhase::AwaitsOutcome(plan);
         self.request = Some(ScheduleWalkRequest::Batch(self.batch_of(firings)));
+    }
+
+    fn next_due_or_hold(
+        &mut self,
+        key: ScheduleKey,
+        series: &ScheduleSeries,
+        due: UnixMicros,
+    ) -> Option<UnixMicros> {
+        // This firing stands for all occurrences that were missed.
+        let after = due.max(self.corrections.date_at(self.time));
+        plant!(MissedOccurrencesAllFire, let after = due);
+        let next = self
+            .calendars
+            .get(series)
+            .ok()
+            .and_then(|it| it.next_after(after));
+        if next.is_none() {
+            self.cursor.hold(HeldSchedules::undated(key, self.time));
+            self.undated = Some(self.undated.map_or(key, |first| first.min(key)));
+        }
+        next
     }
 
     fn finish_round(&mut self, plan: &ScheduleRoundPlan) {
@@ -366,12 +389,16 @@ impl ScheduleWalk {
     }
 
     fn batch_of(&self, firings: Vec<ScheduleFiring>) -> DueScheduleBatch {
+        let obstacle = match (self.obstacle, self.undated) {
+            (ScheduleWalkObstacle::Unspecified, Some(_)) => ScheduleWalkObstacle::NoNextTime,
+            (obstacle, _) => obstacle,
+        };
         DueScheduleBatch {
             read_through: self.through,
             firings,
             cursor: None,
-            reached_time: self.reached_time,
-            obstacle: self.obstacle,
+            reached_time: self.undated.map(|key| key.time).or(self.reached_time),
+            obstacle,
         }
     }
 }

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_model::clock::{ClockCorrections, LogTimeError};
 use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_proto::v1::ScheduleWalkObstacle;
 use raftlog_replicate_log::proposal::{
     AppendRejection, LogEnd, ProposalAnswer, ProposalOutcome, ProposedChange, ReplicatorProposal,
 };
 use raftlog_replicate_log::schedule::{
-    CURSOR_SUBJECT, ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSetting, ScheduleTime,
+    CURSOR_SUBJECT, ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSeries, ScheduleSetting,
+    ScheduleTime,
 };
 use raftlog_replicate_log::{ConsumersControl, LogOperation};
 use raftlog_schedules::{
@@ -41,6 +43,8 @@ struct ScheduleWalkFixture {
     writes_per_step: usize,
     visited_keys: usize,
     read_settings: usize,
+    /// The obstacle and the reached time of each batch.
+    reports: Vec<(ScheduleWalkObstacle, Option<UnixMicros>)>,
 }
 
 impl ScheduleWalkFixture {
@@ -55,6 +59,7 @@ impl ScheduleWalkFixture {
             writes_per_step: 0,
             visited_keys: 0,
             read_settings: 0,
+            reports: Vec::new(),
         };
         fixture.begin_epoch();
         fixture
@@ -143,6 +148,7 @@ impl ScheduleWalkFixture {
             panic!("{proposal:?}")
         };
         assert!(batch.firings.len() <= LIMITS.firings_max);
+        self.reports.push((batch.obstacle, batch.reached_time));
         let settled = batch.firings.len().min(self.accepted_max);
         let outcome = if settled == batch.firings.len() {
             ProposalOutcome::Committed
@@ -319,5 +325,49 @@ fn wrong_log_time_fires_nothing_early_and_holds_up_no_later_schedule() {
         assert_eq!(fixture.fired(), fired_at_once);
         fixture.run_seconds(2);
         assert_eq!(fixture.fired().len(), 3);
+    }
+}
+
+#[test]
+fn series_with_an_unknown_zone_waits_for_another_leader_and_is_reported() {
+    const DUE: UnixMicros = UnixMicros(1_000_000);
+    let yearly = |time_zone: &str| {
+        ScheduleRecord::Setting(ScheduleSetting {
+            time: ScheduleTime::AtMicros(DUE.0),
+            series: Some(ScheduleSeries {
+                cron: "@yearly".to_owned(),
+                time_zone: time_zone.to_owned(),
+                follows: None,
+            }),
+            headers: BTreeMap::new(),
+            data: "x".into(),
+        })
+        .encode()
+    };
+    for is_cancelled in [false, true] {
+        let mut fixture = ScheduleWalkFixture::new();
+        fixture.append("$schedule/jobs/1#run", yearly("Mars/Olympus"));
+        fixture.set(2, 1);
+        fixture.set(3, 2);
+        fixture.run_seconds(3);
+        assert_eq!(fixture.fired(), [2, 3]);
+        assert!(fixture.is_latest(OperationIndex(1)), "the series is pending");
+        fixture.reports.clear();
+        fixture.run_seconds(70);
+        fixture.reports.dedup();
+        assert_eq!(fixture.reports, [(ScheduleWalkObstacle::NoNextTime, Some(DUE))]);
+
+        if is_cancelled {
+            fixture.cancel(1);
+            fixture.run_seconds(70);
+        } else {
+            // For the next leader, the zone is like any other.
+            fixture.log[0].data = yearly("UTC");
+            fixture.begin_epoch();
+            fixture.run_seconds(1);
+        }
+        assert_eq!(fixture.count("jobs/1"), usize::from(!is_cancelled));
+        let (obstacle, reached) = fixture.reports.pop().unwrap();
+        assert!(obstacle == ScheduleWalkObstacle::Unspecified && reached > Some(DUE));
     }
 }

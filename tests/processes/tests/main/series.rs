@@ -243,6 +243,7 @@ async fn an_import_continues_a_series_with_its_pending_occurrence() {
         assert_eq!(scheduled_for(&events[exported]), scheduled_for(&last));
     }
     assert_eq!(pending(&target).await[0]["cron"], EACH_SECOND);
+    assert!(set(&target, [series("o/1", EACH_SECOND, "x")]).await.unchanged);
 }
 
 #[test_support::test]

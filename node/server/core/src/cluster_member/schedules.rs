@@ -21,6 +21,8 @@ const NOT_INDEXED: &str =
     "the leader's replicator has not indexed the whole log: wait for it, or transfer leadership";
 const UNREADABLE: &str =
     "the leader's replicator cannot read an operation: see its log, and transfer leadership";
+const NO_NEXT_TIME: &str = "the leader does not know the time zone or the expression of a due series, which waits: upgrade the leader \
+                            or transfer leadership; 'raftctl schedule list' shows the series as overdue";
 const BLOCKED: &str = "the leader cannot append now: check the members' disks, and that a majority keeps up";
 const HAS_CAP: &str = "the leader's replicator has a cap, and a schedule whose setting it has dropped never fires: start all \
                        replicators without a cap, and set missing schedules again";
@@ -66,6 +68,14 @@ impl JoinedNodeCore {
             outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Warning {
                 node: self.raft.config().node,
                 what: format!("may lose schedules, because {HAS_CAP}"),
+            }));
+        }
+        if batch.obstacle == ScheduleWalkObstacle::NoNextTime
+            && earlier.is_none_or(|report| report.obstacle != batch.obstacle)
+        {
+            outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Warning {
+                node: self.raft.config().node,
+                what: format!("is late with schedules, because {NO_NEXT_TIME}"),
             }));
         }
         self.replicator.schedules.last_batch = Some(ScheduleWalkReport {
@@ -132,6 +142,7 @@ impl JoinedNodeCore {
             (ScheduleWalkObstacle::Unreadable, _) => UNREADABLE,
             (_, Some(AppendRejection::Blocked)) => BLOCKED,
             (ScheduleWalkObstacle::NotIndexed, _) | (_, Some(AppendRejection::Outdated)) => NOT_INDEXED,
+            (ScheduleWalkObstacle::NoNextTime, _) => NO_NEXT_TIME,
             _ if !report.keeps_history => HAS_CAP,
             _ => "",
         };

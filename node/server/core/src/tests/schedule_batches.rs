@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
 use raftlog_model::submission::SubmissionOperations;
+use raftlog_proto::v1::ScheduleWalkObstacle;
 use raftlog_replicate_log::proposal::{AppendRejection, ProposalOutcome, ProposedChange};
 use raftlog_replicate_log::schedule::ScheduleFiring;
 use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
@@ -40,6 +41,14 @@ fn send_batch(
         firings,
         ..DueScheduleBatch::default()
     };
+    send(pod, epoch, batch)
+}
+
+fn send(
+    pod: &mut NodeReplicatorFixture,
+    epoch: u64,
+    batch: DueScheduleBatch,
+) -> Option<(ProposalOutcome, u64)> {
     let message = proposed(epoch, ProposedChange::Firings(batch));
     pod.node.to_replicator.clear();
     pod.node
@@ -98,4 +107,19 @@ fn lateness_grows_while_the_replicator_is_silent() {
         status.late_seconds >= 29 && status.obstacle.contains("does not report"),
         "{status:?}"
     );
+}
+
+#[test]
+fn series_without_a_next_time_causes_one_warning_and_an_obstacle() {
+    let mut pod = leader_with_a_rule();
+    for _ in 0..2 {
+        let batch = DueScheduleBatch {
+            obstacle: ScheduleWalkObstacle::NoNextTime,
+            ..DueScheduleBatch::default()
+        };
+        send(&mut pod, 1, batch).unwrap();
+    }
+    let warnings = pod.node.notices.iter().filter(|it| it.contains("time zone"));
+    assert_eq!(warnings.count(), 1);
+    assert!(pod.status().schedules.unwrap().obstacle.contains("time zone"));
 }

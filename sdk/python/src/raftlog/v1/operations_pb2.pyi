@@ -772,7 +772,9 @@ class SubmissionOutcome(_message.Message):
     cancelled: _builtins.bool
     """If the submission's only operation cancels a schedule: whether that was pending."""
     unchanged: _builtins.bool
-    """The submission's only operation sets a series that was pending already, so nothing was appended. first_index is that of its setting."""
+    """The submission's only operation sets a series that was pending already, so nothing was appended. first_index is that of its setting.
+    It is never set for a client that may not read the subject: its setting is appended, and keeps the pending due time.
+    """
     @_builtins.property
     def error_metadata(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property

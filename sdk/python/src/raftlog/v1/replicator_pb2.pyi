@@ -90,6 +90,8 @@ class _ScheduleWalkObstacleEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_
     """The index of subjects lags, or has a gap."""
     SCHEDULE_WALK_OBSTACLE_UNREADABLE: _ScheduleWalkObstacle.ValueType  # 2
     """A read of the log has failed."""
+    SCHEDULE_WALK_OBSTACLE_NO_NEXT_TIME: _ScheduleWalkObstacle.ValueType  # 3
+    """A due series waits, because the replicator cannot compute its next time."""
 
 class ScheduleWalkObstacle(_ScheduleWalkObstacle, metaclass=_ScheduleWalkObstacleEnumTypeWrapper): ...
 
@@ -98,6 +100,8 @@ SCHEDULE_WALK_OBSTACLE_NOT_INDEXED: ScheduleWalkObstacle.ValueType  # 1
 """The index of subjects lags, or has a gap."""
 SCHEDULE_WALK_OBSTACLE_UNREADABLE: ScheduleWalkObstacle.ValueType  # 2
 """A read of the log has failed."""
+SCHEDULE_WALK_OBSTACLE_NO_NEXT_TIME: ScheduleWalkObstacle.ValueType  # 3
+"""A due series waits, because the replicator cannot compute its next time."""
 Global___ScheduleWalkObstacle: _TypeAlias = ScheduleWalkObstacle  # noqa: Y015
 
 class _QueryRefusal:
@@ -442,12 +446,19 @@ class PendingSeries(_message.Message):
     TIME_MICROS_FIELD_NUMBER: _builtins.int
     DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
     DIGEST_FIELD_NUMBER: _builtins.int
+    ORIGINAL_DIGEST_FIELD_NUMBER: _builtins.int
+    CRON_FIELD_NUMBER: _builtins.int
+    TIME_ZONE_FIELD_NUMBER: _builtins.int
     subject: _builtins.str
     index: _builtins.int
     time_micros: _builtins.int
     due_time_micros: _builtins.int
     digest: _builtins.bytes
     """Equal series have equal digests."""
+    original_digest: _builtins.bytes
+    """If an import has copied the series: its digest without the header that the import has added."""
+    cron: _builtins.str
+    time_zone: _builtins.str
     def __init__(
         self,
         *,
@@ -456,10 +467,13 @@ class PendingSeries(_message.Message):
         time_micros: _builtins.int = ...,
         due_time_micros: _builtins.int = ...,
         digest: _builtins.bytes = ...,
+        original_digest: _builtins.bytes = ...,
+        cron: _builtins.str = ...,
+        time_zone: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "due_time_micros", b"due_time_micros", "index", b"index", "subject", b"subject", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cron", b"cron", "digest", b"digest", "due_time_micros", b"due_time_micros", "index", b"index", "original_digest", b"original_digest", "subject", b"subject", "time_micros", b"time_micros", "time_zone", b"time_zone"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1843,7 +1857,7 @@ class ScheduleBatch(_message.Message):
     reached_time_micros: _builtins.int
     """No schedule before this time was pending at the last search. Absent before the first search of the epoch."""
     obstacle: Global___ScheduleWalkObstacle.ValueType
-    """Why the last search has failed, if it has."""
+    """Why the last search has failed, if it has, or why a series waits."""
     @_builtins.property
     def firings(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScheduleBatchFiring]:
         """At most 2,048, in the order in which they fire."""

@@ -64,7 +64,8 @@ impl SimCluster {
         let setting = stored_operation(&setting, now).expect("the series is valid");
         let mut calendars = SeriesCalendarCache::default();
         let mut date = |operations| {
-            DatedSubmission::new(&operations, &read, now, &mut calendars).expect("the series is valid")
+            DatedSubmission::new(&operations, &read, now, &mut calendars, |_| true)
+                .expect("the series is valid")
         };
         let mut dated = date(SubmissionOperations::new(std::slice::from_ref(&setting)).expect("it is small"));
         if dated.repeats.is_none() || self.one_in(2) {

@@ -9,8 +9,8 @@ use anyhow::{Context as _, ensure};
 use raftlog_client::{Error, NewOperation};
 use raftlog_proto::{TAGS_HEADER, v1};
 use raftlog_replicate_log::schedule::{
-    CheckedScheduleOperation, SCHEDULE_PREFIX, ScheduleRecord, ScheduleSeries, ScheduleSetting,
-    ScheduleSubject, ScheduleTime,
+    CheckedScheduleOperation, ORIGINAL_SET_TIME, SCHEDULE_PREFIX, ScheduleRecord, ScheduleSeries,
+    ScheduleSetting, ScheduleSubject, ScheduleTime,
 };
 use raftlog_time::UnixMicros;
 use serde::{Deserialize, Serialize};
@@ -27,9 +27,6 @@ use crate::{
     operation::{attributes, json_line::JsonLineOperation},
     settings::flags,
 };
-
-/// The header of a copied schedule's future operation. It is not `original-time`, which would make a new event look old to an erasure.
-const ORIGINAL_SET_TIME: &str = "original-set-time";
 
 /// When a setting was made in its first cluster, if it is a copy.
 pub(super) fn first_set_micros(setting: &ScheduleSetting) -> Option<u64> {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raftlog_access::PrefixAccessLimits;
 use raftlog_core::{AppendCondition, NodeInput, Proposal, ProposalRejection};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
@@ -54,6 +55,7 @@ impl OpenSubmission<'_> {
         read: Option<&PendingSeriesResponse>,
         date: Option<UnixMicros>,
         calendars: &mut SeriesCalendarCache,
+        limits: Option<&PrefixAccessLimits>,
     ) -> Result<Proposal, Status> {
         let mut proposal = self.proposal.clone();
         let Some(operations) = proposal.operations.as_mut().filter(|_| !self.subjects.is_empty()) else {
@@ -61,7 +63,8 @@ impl OpenSubmission<'_> {
         };
         let read = read.ok_or_else(|| rejection::proposal(NOT_READ))?;
         let date = date.ok_or_else(|| rejection::proposal(NO_DATE))?;
-        let dated = DatedSubmission::new(operations, read, date, calendars)
+        let may_read = |subject: &str| limits.is_none_or(|limits| limits.may_read(subject));
+        let dated = DatedSubmission::new(operations, read, date, calendars, may_read)
             .map_err(|why| invalid(why.to_string()))?;
         *operations = dated.operations;
         let conditions = dated.unchanged_since.into_iter();
@@ -152,8 +155,9 @@ impl SeriesRequest<'_> {
         let read = self.read().await;
         let date = self.permit.service.core.date().await;
         let mut proposals = RequestProposals::with_capacity(self.open.len());
+        let limits = self.permit.origin.limits.as_deref();
         self.open.retain_mut(|submission| {
-            let dated = submission.dated(read.as_ref(), date, &mut self.calendars);
+            let dated = submission.dated(read.as_ref(), date, &mut self.calendars, limits);
             let dated = dated.inspect_err(|status| fail(submission.outcome, status));
             dated.map(|proposal| proposals.push(proposal)).is_ok()
         });

@@ -19,6 +19,9 @@ rules:
   - {who: {commonName: acme}, may: [submit, read], prefixes: [acme/]}
   - {who: {commonName: other}, may: [submit, read], prefixes: [other/, 'acme/1#', '$']}
   - {who: {commonName: ops}, may: [admin]}
+  - {who: {commonName: producer}, may: [submit]}
+  - {who: {commonName: supplier}, may: [submit], prefixes: [acme/]}
+  - {who: {commonName: supplier}, may: [read], prefixes: [other/, '$']}
 ";
 const SCHEDULE: &str = "/v1/schedules?subject=acme/1&name=hush";
 
@@ -56,6 +59,30 @@ async fn tenants_see_set_and_cancel_only_their_own_schedules() {
     a_past_time_fires_and_recurs_once(&acme).await;
     a_cancellation_shares_the_condition_of_its_submission(&acme).await;
     raftctl_sets_shows_and_cancels(at, &certificates).await;
+}
+
+#[test_support::test]
+async fn only_a_client_that_may_read_learns_that_a_series_is_equal() {
+    let (mut cluster, certificates, _directory) = super::prepare(3, RULES).await;
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    let leader = cluster.leader().await;
+    let declare = async |node, name, data: &'static str| {
+        let client = certificates.client(name, SystemTime::now());
+        let client = TestHttpClient::at(cluster.address(node)).with_tls(&client);
+        let line = format!("PUT {SCHEDULE}&cron=0+12+29+2+*");
+        client.request(&line, &[], data).await.json(200)
+    };
+    let mut expected = declare(leader, "acme", "1234").await;
+    for node in [leader, cluster.others(&[leader])[0]] {
+        for name in ["producer", "supplier"] {
+            for guess in ["1234", "0000", "1234"] {
+                expected["index"] = json!(expected["index"].as_u64().unwrap() + 1);
+                assert_eq!(declare(node, name, guess).await, expected, "{name} {guess}");
+            }
+        }
+        assert_eq!(declare(node, "acme", "1234").await["unchanged"], true);
+    }
 }
 
 async fn bad_input_is_rejected_with_its_reason(acme: &TestHttpClient) {
