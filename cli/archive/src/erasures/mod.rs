@@ -37,6 +37,8 @@ pub(crate) struct ArchiveErasureRules {
     pub(crate) enforced: ErasuresByIndex,
     /// The `$erase` operations that become tombstones themselves, because a restored cluster would carry them out again.
     pub(crate) ignored: BTreeSet<u64>,
+    /// The pending settings of series that a restore continues, because later settings with the same data are not erased.
+    pub(crate) spared: BTreeSet<u64>,
     mask: ErasureMask,
 }
 
@@ -46,6 +48,7 @@ impl ArchiveErasureRules {
         Self {
             enforced,
             ignored,
+            spared: BTreeSet::new(),
             mask,
         }
     }
@@ -58,7 +61,8 @@ impl ArchiveErasureRules {
     }
 
     pub(crate) fn selects(&self, operation: &ArchivedOperation) -> bool {
-        self.ignored.contains(&operation.position.index) || operation.is_selected_by(&self.mask)
+        let index = operation.position.index;
+        self.ignored.contains(&index) || operation.is_selected_by(&self.mask) && !self.spared.contains(&index)
     }
 
     /// Turns the selected operations into tombstones, and drops the blocks that have their data. Returns whether there were any.

@@ -18,6 +18,7 @@
 mod buffered;
 mod directory;
 mod entries;
+mod erased_schedules;
 mod erasure;
 mod expiry;
 mod feature_level;
@@ -64,6 +65,7 @@ use crate::{
 use buffered::BufferedDisk;
 use directory::{NodeDirectoryWriter, RestoredSnapshotWriter};
 use entries::LogRebuilder;
+pub use erased_schedules::{ErasedScheduleName, ErasedSchedules};
 pub use erasure::{RestoreErasureMatches, RestoreErasureSelection};
 pub use expiry::{RestoreExpiryPolicy, RestoredExpiry};
 pub use rules::UndoneErasureCounts;
@@ -122,6 +124,8 @@ pub struct ArchiveRestore<'a> {
     expiry_heads: Vec<ArchiveObjectHeader>,
     /// Set by [`ArchiveRestore::plan_schedules`], if operations of schedules are restored.
     pub overdue_schedules: Option<PendingScheduleCount>,
+    /// Set by [`ArchiveRestore::plan_schedules`], if later erasures end schedules that may have been pending at the target.
+    pub erased_schedules: Option<ErasedSchedules>,
     /// The heads of all segments with operations of schedules.
     schedule_heads: Vec<ArchiveObjectHeader>,
     /// The first operation that can be restored.
@@ -291,6 +295,7 @@ impl<'a> ArchiveRestore<'a> {
             expiry: None,
             expiry_heads: survey.expiry_heads(),
             overdue_schedules: None,
+            erased_schedules: None,
             schedule_heads: survey.schedule_heads(),
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),

@@ -3,6 +3,7 @@
 //! Schedules are operations, so a restore writes nothing else for them. The new cluster ignores the cursors, which have the old cluster's ID.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use futures::TryStreamExt as _;
 use raftlog_model::feature::FeatureLevel;
@@ -17,9 +18,10 @@ use crate::{
 };
 
 impl ArchiveRestore<'_> {
-    /// Counts the schedules that are overdue at the time `now`. It reads all segments with schedules. The call has to follow all others that
-    /// change the restore.
+    /// Decides about the schedules that later erasures select, and counts those that are overdue at the time `now`. It reads all segments
+    /// with schedules. The call has to follow all others that change the restore.
     pub async fn plan_schedules(&mut self, now: UnixMicros) -> Result<(), ArchiveError> {
+        self.plan_erased_schedules().await?;
         let after = self.history_after();
         let cutoffs = self.expiry.clone().unwrap_or_default().cutoffs;
         let mut counter = None;
@@ -28,11 +30,7 @@ impl ArchiveRestore<'_> {
             if index.0 <= after || cutoffs.has_expired(index, operation.subject()) {
                 return;
             }
-            if self
-                .erased
-                .as_ref()
-                .is_some_and(|it| it.erasure.matches(&operation))
-            {
+            if self.rules.selects(&operation) || self.is_erased_on_request(&operation) {
                 operation.erase();
             }
             let counter = counter.get_or_insert_with(|| PendingScheduleCounter::due_through(now));
@@ -48,6 +46,13 @@ impl ArchiveRestore<'_> {
             self.level = self.level.max(Some(FeatureLevel::EXPIRY));
         }
         Ok(())
+    }
+
+    /// Whether [`ArchiveRestore::erase`] selects the operation.
+    pub(super) fn is_erased_on_request(&self, operation: &ArchivedOperation) -> bool {
+        self.erased
+            .as_ref()
+            .is_some_and(|it| it.erasure.matches(operation))
     }
 
     /// Whether schedules may have been set before the restored history.
@@ -101,9 +106,20 @@ impl ArchiveRestore<'_> {
         self.read_schedules(|head| head.after.index >= first, take).await
     }
 
-    /// Passes on the restorable operations of schedules in the wanted segments.
+    /// Like [`ArchiveRestore::read_schedules_in`], for the restorable operations.
     async fn read_schedules(
         &self,
+        is_wanted: impl Fn(&ArchiveObjectHeader) -> bool,
+        take: impl FnMut(ArchivedOperation),
+    ) -> Result<(), ArchiveError> {
+        self.read_schedules_in(self.first..=self.target.index, is_wanted, take)
+            .await
+    }
+
+    /// Passes on these operations of schedules in the wanted segments. Erasures are not enforced on them, so that the links of series show.
+    pub(super) async fn read_schedules_in(
+        &self,
+        indexes: RangeInclusive<u64>,
         is_wanted: impl Fn(&ArchiveObjectHeader) -> bool,
         mut take: impl FnMut(ArchivedOperation),
     ) -> Result<(), ArchiveError> {
@@ -111,16 +127,15 @@ impl ArchiveRestore<'_> {
             .schedule_heads
             .iter()
             .filter(|head| {
-                self.first <= head.after.index && head.first() <= self.target.index && is_wanted(head)
+                *indexes.start() <= head.after.index && head.first() <= *indexes.end() && is_wanted(head)
             })
             .filter_map(|head| self.contents.containing(head.first()))
             .collect();
         let mut segments = operations::segments(self.store, self.cluster, &objects)
             .map_err(|error| error.with_advice(operations::REMEDY));
-        while let Some(mut segment) = segments.try_next().await? {
-            self.rules.mask(&mut segment);
+        while let Some(segment) = segments.try_next().await? {
             for operation in segment.operations {
-                if operation.is_of_schedule() && operation.position.index <= self.target.index {
+                if operation.is_of_schedule() && indexes.contains(&operation.position.index) {
                     take(operation);
                 }
             }

@@ -5,8 +5,8 @@ use std::path::{self, Path};
 use raftlog_archive::{
     ArchiveStore,
     restore::{
-        ArchiveRestore, RestoreErasureSelection, RestoreTarget, RestoredExpiry, RestoredNodeIdentity,
-        RestoredRangeWithoutMetadata, UndoneErasureCounts,
+        ArchiveRestore, ErasedSchedules, RestoreErasureSelection, RestoreTarget, RestoredExpiry,
+        RestoredNodeIdentity, RestoredRangeWithoutMetadata, UndoneErasureCounts,
     },
     schedule_count::PendingScheduleCount,
 };
@@ -58,6 +58,7 @@ struct RestorePlanView {
     undone: Option<UndoneErasureCounts>,
     expiry: Option<RestoredExpiry>,
     overdue_schedules: Option<PendingScheduleCount>,
+    erased_schedules: Option<ErasedSchedules>,
     /// The directory that would get the history; `None` if the node's would.
     replicator_data_dir: Option<String>,
     warnings: Vec<String>,
@@ -72,6 +73,7 @@ struct ArchiveRestoreView {
     undone: Option<UndoneErasureCounts>,
     expiry: Option<RestoredExpiry>,
     overdue_schedules: Option<PendingScheduleCount>,
+    erased_schedules: Option<ErasedSchedules>,
     /// The directory that has the history; `None` if the node's has.
     replicator_data_dir: Option<String>,
 }
@@ -148,6 +150,7 @@ pub(super) async fn run(
             undone: restore.undone,
             expiry: restore.expiry.clone(),
             overdue_schedules: restore.overdue_schedules,
+            erased_schedules: restore.erased_schedules.clone(),
             replicator_data_dir,
             warnings,
         };
@@ -190,6 +193,7 @@ pub(super) async fn run(
             undone: restore.undone,
             expiry: restore.expiry.clone(),
             overdue_schedules: restore.overdue_schedules,
+            erased_schedules: restore.erased_schedules.clone(),
             replicator_data_dir,
         },
     };
@@ -375,6 +379,7 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
         tables,
         expiry::warning(restore),
         schedules::warning(restore),
+        schedules::erased_warning(restore),
     ]
     .into_iter()
     .flatten()

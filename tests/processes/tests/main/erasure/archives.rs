@@ -35,7 +35,7 @@ impl ErasureArchiveFixture<'_> {
         Self::named(cluster, "archive")
     }
 
-    fn named(cluster: &TestCluster, name: &str) -> Self {
+    pub(super) fn named(cluster: &TestCluster, name: &str) -> Self {
         let directory = cluster.directory().join(name);
         Self {
             url: format!("file://{}", directory.display()),

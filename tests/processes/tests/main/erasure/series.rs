@@ -4,12 +4,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use processes::cluster::TestCluster;
 use processes::events;
+use raftlog_proto::schedule::ScheduleSubject;
 use raftlog_proto::v1::LoggedOperation;
 use serde_json::{Value, json};
 
 use super::archives::ErasureArchiveFixture;
 use super::schedules::erase_selection;
-use super::{DATA, SECRET, erasable, history};
+use super::{DATA, SECRET, erasable, history, printed};
 use crate::consumers::ConsumerHttpClient;
 use crate::expired_reads::wait_until_expired;
 use crate::http_api::client::TestHttpClient;
@@ -99,6 +100,50 @@ async fn a_restore_continues_a_series_unless_it_erases_a_part() {
         [0; 0]
     );
     assert!(set(&cluster, [series("kept", EACH_SECOND, DATA)]).await.unchanged);
+}
+
+#[test_support::test]
+async fn a_restore_before_an_erasure_by_time_continues_a_series_or_names_it() {
+    let mut cluster = TestCluster::start(erasable(1)).await;
+    let subjects = ["jobs/cancelled", "jobs/kept", "spared"];
+    set(&cluster, subjects.map(|it| series(it, EACH_SECOND, DATA))).await;
+    let target = wait_for_events(&cluster, "spared", 1).await[0].index + 1;
+    let cancellation = ScheduleSubject::new("jobs/cancelled", "n")
+        .unwrap()
+        .cancellation();
+    set(&cluster, [cancellation]).await;
+    let count = wait_for_events(&cluster, "jobs/kept", 1).await.len();
+    let events = wait_for_events(&cluster, "jobs/kept", count + 3).await;
+    let before = UNIX_EPOCH + Duration::from_micros(events[count + 1].time_micros);
+    let before = humantime::format_rfc3339_micros(before).to_string();
+    let archive = ErasureArchiveFixture::beside(&cluster);
+    archive.run(&cluster, &["--once"]).await;
+    let through = events[count + 2].index + 1;
+    let by_time = json!({"prefixes": ["jobs/"], "through": through, "before": before, "force": true});
+    erase_selection(&cluster, by_time).await;
+    archive.run(&cluster, &["--once"]).await;
+    // This archive has only the tombstones, like one in which the erasure is applied.
+    let late = ErasureArchiveFixture::named(&cluster, "late");
+    late.run(&cluster, &["--once"]).await;
+
+    let at = format!("--at={target}");
+    let directory = format!("--data-dir={}", cluster.directory().join("plan").display());
+    let dry_run = ["restore", &at, &directory, "--id=1", "--dry-run", "--output=json"];
+    let [cancelled, kept] = ["jobs/cancelled", "jobs/kept"].map(|it| json!({"subject": it, "name": "n"}));
+    let plan = printed(&late.run(&cluster, &dry_run).await, 0);
+    let report = archive.restore(&mut cluster, true, &[&at]).await;
+
+    assert_eq!(pending_subjects(&cluster).await, json!(["jobs/kept", "spared"]));
+    assert_eq!(report["erased_schedules"]["schedules"], json!([cancelled]));
+    assert_eq!(plan["erased_schedules"]["schedules"], json!([kept, cancelled]));
+    let warnings = plan["warnings"].to_string();
+    assert!(warnings.contains("jobs/kept#n"), "{warnings}");
+    let fired = wait_for_events(&cluster, "jobs/kept", 2).await;
+    assert!(fired[0].erased && fired[1].data == DATA, "{fired:?}");
+    let log = history(&cluster, 1).await;
+    assert_eq!(copies(&log, "jobs/cancelled"), [0; 0]);
+    let restored = copies(&log, "jobs/kept").into_iter().filter(|it| *it <= target);
+    assert_eq!(restored.count(), 1, "only the pending setting comes back");
 }
 
 #[test_support::test]
