@@ -63,5 +63,6 @@ pub mod stranger;
 pub mod streams;
 pub mod tokens;
 pub mod typescript;
-pub mod volume;
 pub mod wait;
+
+pub use test_support::volume;

@@ -4,6 +4,7 @@
 //! - [`cargo`] starts builds, and [`alerts`] shortens the durations in alert rules.
 //! - [`variables`] reads numbers from environment variables.
 //! - [`wait`] polls conditions, [`process`] reads `/proc` and sends signals, and [`port`] reserves ports.
+//! - [`volume`] mounts disks that can be filled and frozen.
 
 pub mod alerts;
 pub mod cargo;
@@ -14,6 +15,7 @@ pub mod process;
 pub mod requirements;
 mod times;
 pub mod variables;
+pub mod volume;
 pub mod wait;
 
 pub use test_macros::test;

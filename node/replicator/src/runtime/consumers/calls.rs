@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::events::{ConsumerCallResponder, ConsumerTaskEvent, ConsumerTaskReply, PullCancelGuard};
-use super::history::LogQueryError;
+use super::history::{LogQueryError, MissedErasure};
 use super::metrics::AckActionCounts;
 use super::{ConsumerEpochReadiness, ConsumerRuntime};
 
@@ -118,8 +118,17 @@ impl ConsumerRuntime {
         let earlier = self.first_pull_commit.fetch_min(commit.0, Ordering::AcqRel);
         let needed = commit.min(OperationIndex(earlier));
         let own = *self.history.commits().borrow();
+        if own >= needed || !self.handle.may_lack_erasure() {
+            return Ok(());
+        }
         // A full disk may take no operation until consumers have finished others, so that those can expire.
-        if own >= needed || !self.handle.may_lack_erasure() || self.handle.status().disk_full {
+        if self.handle.status().disk_full
+            && self.history.search_erasure(own + 1, needed).await != MissedErasure::Possible
+        {
+            // Later pulls need not ask again, unless another epoch has begun.
+            let _ =
+                self.first_pull_commit
+                    .compare_exchange(needed.0, own.0, Ordering::AcqRel, Ordering::Acquire);
             return Ok(());
         }
         match timeout(ERASURES_WAIT, self.history.wait_for_commit(needed)).await {

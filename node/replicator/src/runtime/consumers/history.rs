@@ -83,6 +83,15 @@ impl From<LogReadError> for LogQueryError {
     }
 }
 
+/// What the other members know of an `$erase` among operations that have not arrived here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissedErasure {
+    RuledOut,
+    /// There is none as far as their replicators have got. A leader confirms an erasure to its client only once its replicator has it.
+    Unconfirmed,
+    Possible,
+}
+
 /// Collects the selected operations for one result. A tombstone is done, so it is never selected.
 struct ConsumerFilterCursorSink<'a> {
     selection: &'a OperationSelection,
@@ -225,7 +234,7 @@ impl ConsumerHistoryReader {
         while timeout(interval, self.wait_for_commit(last)).await.is_err() {
             let commit = *self.commits().borrow();
             if commit >= request.range.from && self.handle.status().disk_full {
-                if !self.may_have_erasure(commit + 1, last).await {
+                if self.search_erasure(commit + 1, last).await == MissedErasure::RuledOut {
                     request.limit_to(commit);
                     break;
                 }
@@ -236,9 +245,9 @@ impl ConsumerHistoryReader {
     }
 
     /// Whether an `$erase` may be among these committed operations, which have not arrived here. Other members can rule that out.
-    async fn may_have_erasure(&self, from: OperationIndex, to: OperationIndex) -> bool {
+    pub(super) async fn search_erasure(&self, from: OperationIndex, to: OperationIndex) -> MissedErasure {
         if !self.handle.may_lack_erasure() {
-            return false;
+            return MissedErasure::RuledOut;
         }
         let selection = SubjectSelection::Subject(ERASE_SUBJECT.into()).into();
         let mut request = FilteredLogReadRequest {
@@ -247,15 +256,17 @@ impl ConsumerHistoryReader {
         };
         while request.range.from <= to {
             let response = self.members.query(request.encode()).await;
-            let Some(Outcome::Part(part)) = response.and_then(|response| response.outcome) else {
-                return true;
+            let part = match response.and_then(|response| response.outcome) {
+                Some(Outcome::Part(part)) => part,
+                Some(Outcome::FirstIndex(0)) => return MissedErasure::Unconfirmed,
+                Some(Outcome::FirstIndex(_)) | None => return MissedErasure::Possible,
             };
             match request.decode_response(part) {
                 Some(found) if found.operations.is_empty() => request.range.from = found.through + 1,
-                _ => return true,
+                _ => return MissedErasure::Possible,
             }
         }
-        false
+        MissedErasure::RuledOut
     }
 
     /// Returns the commit index, once it has reached `index`.

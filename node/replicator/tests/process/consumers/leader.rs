@@ -46,7 +46,10 @@ pub(super) struct ConsumerLeaderFixture {
 
 impl ConsumerLeaderFixture {
     pub(super) async fn start(flags: &[&str]) -> Self {
-        let directory = tempfile::tempdir().unwrap();
+        Self::start_in(tempfile::tempdir().unwrap(), flags).await
+    }
+
+    pub(super) async fn start_in(directory: TempDir, flags: &[&str]) -> Self {
         let program = start(directory.path(), &[&["--executor", "none"], flags].concat());
         let (mut node, _) = MockNode::start(program.clients, 0).await;
         node.progress(|_| true).await;

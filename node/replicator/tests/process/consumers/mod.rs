@@ -2,19 +2,25 @@
 
 mod leader;
 
-use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use std::time::Instant;
+
+use prost::Message as _;
+use raftlog_model::attributes::{ERASE_SUBJECT, EncodedSubjectAndHeaders};
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
+use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::history_question::{Selection, Wanted};
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ConsumerStall};
+use test_support::volume::TestVolume;
 use tonic::{Code, Status};
 
 use crate::mock_node::{MockNode, NODE_1};
+use crate::program::WAIT_TIMEOUT;
 use leader::{ConsumerLeaderFixture, MockPeerHistory, leases, pull};
 
 const FIRST: At = At::First(true);
@@ -158,6 +164,69 @@ async fn new_leader_leases_nothing_while_its_replicator_may_lack_an_erasure() {
     leader.node.feed(&leader.log.0[1..]).await;
     assert_eq!(leader.pending("all").await, 2);
     assert_eq!(sorted(leader.consume("all", 2).await), [1, 2]);
+}
+
+#[test_support::test]
+async fn new_leader_with_a_full_disk_leases_only_if_no_other_member_has_an_erasure() {
+    let volume = TestVolume::mount(64);
+    let directory = tempfile::tempdir_in(volume.path()).unwrap();
+    let mut leader = ConsumerLeaderFixture::start_in(directory, &["--retain-all"]).await;
+    let sealing = v1::SealHistory { retain_all: true };
+    leader.node.send(Message::SealHistory(sealing)).await;
+    leader.commit(&["a"]).await;
+    leader.node.progress(|it| it.history.is_some()).await;
+    volume.fill(0);
+    let envelope = EncodedSubjectAndHeaders::new("b", []).unwrap();
+    for fed in 1..4 {
+        leader.log.submit(&envelope, &[vec![0; 900 << 10].into()]);
+        leader.node.feed(&leader.log.0[fed..]).await;
+    }
+    leader.node.progress(|it| it.disk_full).await;
+    leader.begin().await;
+    leader.declare("a", &["a"], FIRST).await.unwrap();
+    // The next epoch finds an open queue, which it can fill without a look at the end of the log.
+    let release = v1::Acknowledgement {
+        token: leases(leader.call(pull("a", 20_000)).await).remove(0).token,
+        action: v1::LeaseAction::Release.into(),
+        ..Default::default()
+    };
+    let release = v1::AcknowledgeRequest {
+        name: "a".into(),
+        acks: vec![release],
+    };
+    leader.call(Request::Acknowledge(release)).await.unwrap();
+    leader.control(Event::Handover(true)).await;
+    leader.until(|leader| leader.has_handed_over).await;
+    leader.control(Event::End(true)).await;
+    leader.begin().await;
+    // The calls do not travel on the node's stream, so they may still find the previous epoch.
+    let get = Request::Get(v1::GetConsumerRequest { name: "a".into() });
+    let began = Instant::now();
+    while let Err(status) = leader.call(get.clone()).await {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{status:?}");
+    }
+
+    // Only the node has the next operation.
+    leader.log.submit(&envelope, &["x".into()]);
+    let erasure = v1::LoggedOperation {
+        index: 5,
+        subject: ERASE_SUBJECT.into(),
+        data: "{}".into(),
+        ..Default::default()
+    };
+    let found = Outcome::Part(v1::HistoryPart {
+        through_index: 5,
+        operations: vec![erasure.encode_to_vec().into()],
+        ..Default::default()
+    });
+    for outcome in [Some(found), None] {
+        leader.peers = MockPeerHistory::FixedOutcome(outcome);
+        let pulled = leader.call(pull("a", 20_000)).await;
+        assert_rejected(pulled, Code::ResourceExhausted, reason::BACKPRESSURE);
+    }
+    // The other disks are full too.
+    leader.peers = MockPeerHistory::FixedOutcome(Some(Outcome::FirstIndex(0)));
+    assert_eq!(leader.consume("a", 1).await, [1]);
 }
 
 #[test_support::test]

@@ -6,7 +6,8 @@ use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use test_support::requirements;
+
+use crate::requirements;
 
 /// A mounted file system, which is unmounted when this is dropped.
 #[derive(Debug)]
