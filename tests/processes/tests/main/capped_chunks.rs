@@ -1,6 +1,7 @@
 //! A cap drops the oldest chunks: beside pending schedules, on full disks, and across an upgrade.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::released::{self, ReleasedBinaries};
@@ -191,41 +192,91 @@ async fn a_backlog_is_sealed_on_a_nearly_full_disk_and_dropped_again_after_a_rol
     wait_for_first_index(&cluster, 1, |now| (first..last).contains(&now)).await;
 }
 
-/// The largest size of the replicator's directory in each half of 160 MiB, and the number of events that it has in the end.
-async fn peaks_and_events(cluster: &mut TestCluster) -> ([u64; 2], u64) {
-    let mut peaks = [0; 2];
-    let mut last = 0;
-    for peak in &mut peaks {
-        for _ in 0..80 {
-            last = append_mebibytes(cluster, 1).await;
-            *peak = volume::used(cluster.replicator(1).directory()).max(*peak);
+/// The space that the files of a replicator take.
+#[derive(Debug, Clone, Copy, Default)]
+struct ReplicatorDiskUse {
+    bytes: u64,
+    segments: usize,
+    bytes_besides_segments: u64,
+    /// The end of the newest chunk.
+    sealed_through: Option<u64>,
+}
+
+impl ReplicatorDiskUse {
+    fn of(directory: &Path) -> Self {
+        let mut used = Self::default();
+        for (path, bytes) in volume::files(directory) {
+            let name = path.file_name().unwrap().to_str().unwrap();
+            used.bytes += bytes;
+            let chunk_end = name
+                .strip_prefix("chunk-")
+                .and_then(|range| range.split_once('-'));
+            let chunk_end = chunk_end.and_then(|(_, last)| u64::from_str_radix(last, 16).ok());
+            used.sealed_through = used.sealed_through.max(chunk_end);
+            if name
+                .strip_prefix("log-")
+                .is_some_and(|it| u64::from_str_radix(it, 16).is_ok())
+            {
+                used.segments += 1;
+            } else {
+                used.bytes_besides_segments += bytes;
+            }
         }
+        used
     }
-    let first = wait_for_first_index(cluster, 1, |first| first > 1).await;
-    (peaks, (last + 127).saturating_sub(first))
+}
+
+/// Appends 80 MiB, and returns the largest value of `measure`. After each MiB, it measures, and then waits until sealing has caught up
+/// and `has_settled` holds, because the replicator seals and drops in the background.
+async fn peak_of_80_mebibytes(
+    cluster: &mut TestCluster,
+    measure: fn(ReplicatorDiskUse) -> u64,
+    has_settled: impl Fn(ReplicatorDiskUse) -> bool,
+) -> u64 {
+    let directory = cluster.replicator(1).directory().to_owned();
+    let mut peak = 0;
+    for _ in 0..80 {
+        let index = append_mebibytes(cluster, 1).await;
+        peak = measure(ReplicatorDiskUse::of(&directory)).max(peak);
+        eventually("the directory to shrink", async || {
+            let used = ReplicatorDiskUse::of(&directory);
+            // Less than 3 MiB may wait for a chunk to become complete.
+            let has_sealed = used.sealed_through.is_none_or(|sealed| sealed + 2 * 127 >= index);
+            (has_sealed && has_settled(used))
+                .then_some(())
+                .ok_or(format!("{used:?}"))
+        })
+        .await;
+    }
+    peak
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_small_cap_keeps_no_more_than_in_the_last_release() {
+    /// The current segment, the next, and two spares. A spare is added at any time at which sealing is late, so that is no growth.
+    const SEGMENTS_MAX: usize = 4;
     let release = ReleasedBinaries::unpack();
     for cap in [CAP, "--retain-bytes=2MiB", "--retain-bytes=16MiB"] {
         let (options, _volumes) = on_volumes(1, 256);
         let mut cluster = release.start(options.with_replicator_flags(&[cap])).await;
-        let ([_, released_peak], _) = peaks_and_events(&mut cluster).await;
+        append_mebibytes(&cluster, 80).await;
+        let released_peak = peak_of_80_mebibytes(&mut cluster, |it| it.bytes, |_| true).await;
         cluster.kill_all().await;
 
         let (options, _volumes) = on_volumes(1, 256);
         let mut cluster = TestCluster::start(options.with_replicator_flags(&[cap])).await;
-        let ([before, after], events) = peaks_and_events(&mut cluster).await;
-        let sizes = format!(
-            "{cap}: {before} and {after} bytes with {events} events; the release has {released_peak}"
-        );
+        let has_few_segments = |used: ReplicatorDiskUse| used.segments <= SEGMENTS_MAX;
+        let before =
+            peak_of_80_mebibytes(&mut cluster, |it| it.bytes_besides_segments, has_few_segments).await;
+        let has_not_grown =
+            |used| has_few_segments(used) && used.bytes_besides_segments <= before + 4 * MEBIBYTE;
+        let peak = peak_of_80_mebibytes(&mut cluster, |it| it.bytes, has_not_grown).await;
+        let last = append_mebibytes(&cluster, 1).await;
+        let first = wait_for_first_index(&cluster, 1, |first| first > 1).await;
+        let events = (last + 127).saturating_sub(first);
+        let sizes = format!("{cap}: {peak} bytes with {events} events; the release has {released_peak}");
         eprintln!("{sizes}");
-        assert!(
-            after <= before + 4 * MEBIBYTE && after <= released_peak,
-            "{sizes}"
-        );
-        assert!(events >= 100, "{sizes}");
+        assert!(peak <= released_peak && events >= 100, "{sizes}");
     }
 }
