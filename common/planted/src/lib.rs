@@ -225,6 +225,7 @@ bugs! {
     RefillTakesFromGroup "refill-takes-from-group" "a refill gives a queue operations that are still in the backlog of its group",
     GroupTakesOutdatedRead "group-takes-outdated-read" "a backlog takes a read that begins after its first unread operation",
     FullGroupSkipsOperations "full-group-skips-operations" "a backlog whose cache is full passes over the rest of a read",
+    SurveySkipsUnread "survey-skips-unread" "a survey lets a backlog pass over its unread operations",
     GroupIgnoresNewFilter "group-ignores-new-filter" "a backlog ends at its last operation under the earlier filter",
     RedeliveryIgnoresGroup "redelivery-ignores-group" "a redelivered queue reaches into the backlog of its group",
     RetriesIgnoreGroupLimit "retries-ignore-group-limit" "retries are leased beyond the limit of their group",

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use raftlog_model::attributes::{TagFilter, TagSet, Tags, has_own_tags};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
+use raftlog_time::UnixMicros;
 
 /// The operations that a read is about. Both parts have to match.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +57,21 @@ impl SubjectSelection {
             Self::Filter(own) => matches(own, subject),
         }
     }
+}
+
+/// The selected operations of one group, within a range of the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SurveyedGroup {
+    /// The name of the group.
+    pub name: String,
+    /// The first of them.
+    pub first: OperationIndex,
+    /// Its time.
+    pub time: UnixMicros,
+    /// The last of them.
+    pub last: OperationIndex,
+    /// Their number.
+    pub count: u64,
 }
 
 /// Whether the filter selects the operations with this subject.

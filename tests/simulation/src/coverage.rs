@@ -300,6 +300,7 @@ events! {
     RoundAbandoned "pool: round abandoned by a command",
     DormantQueuesLoaded "pool: epoch begun with dormant queues",
     BacklogsLoaded "groups: epoch begun with backlogs",
+    GroupsSurveyed "groups: matches passed by a survey",
     BacklogRefilled "groups: one backlog refilled",
     BacklogsRefilled "groups: all backlogs refilled by one read",
     BacklogGapDropped "groups: operations of a backlog dropped because they are gone",

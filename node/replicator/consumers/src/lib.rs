@@ -66,7 +66,7 @@ use epoch::ConsumerEpoch;
 use log_clock::LogClock;
 pub use read::{
     ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, OperationSelection,
-    SubjectSelection, weight,
+    SubjectSelection, SurveyedGroup, weight,
 };
 
 /// At this interval, positions move past the operations that do not match, and consumers review their workers. All do so at the same time,

@@ -1,12 +1,13 @@
 //! The reads of committed operations that the core asks its driver for, and their results.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use prost::Message as _;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_replicate_log::erasure::ErasureSelection;
-pub use raftlog_replicate_log::selection::{OperationSelection, SubjectSelection};
+pub use raftlog_replicate_log::selection::{OperationSelection, SubjectSelection, SurveyedGroup};
 use raftlog_time::UnixMicros;
 
 use crate::api::ConsumerCallId;
@@ -60,6 +61,8 @@ pub struct ConsumerReadRequest {
     pub to: Option<OperationIndex>,
     /// The result ends once its operations have this [`weight`].
     pub bytes_max: usize,
+    /// Present if the result of this scan may be a [`ConsumerReadResult::Survey`] of the groups with this depth. The scan then has an end.
+    pub survey_depth: Option<NonZeroU32>,
 }
 
 /// The result of a [`ConsumerReadRequest`].
@@ -69,6 +72,13 @@ pub enum ConsumerReadResult {
     Operations {
         /// In ascending order.
         operations: Vec<LoggedOperation>,
+        /// The last index that was searched. It is within the range of the read.
+        through: OperationIndex,
+    },
+    /// Describes the selected operations from the first index on by their groups. That is far faster than reading a long range.
+    Survey {
+        /// Each group that has any, in any order. `None` if the operations up to `through` have to be read instead.
+        groups: Option<Vec<SurveyedGroup>>,
         /// The last index that was searched. It is within the range of the read.
         through: OperationIndex,
     },

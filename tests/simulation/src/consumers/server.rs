@@ -518,7 +518,16 @@ impl ConsumerCoreWithOracle {
                 }
             }
             (ConsumerReadResult::Due { .. }, _) => world.coverage.count(CoveragePoint::DueCounted),
-            (ConsumerReadResult::Count(_) | ConsumerReadResult::Damaged | ConsumerReadResult::Failed, _) => {}
+            (ConsumerReadResult::Survey { groups: Some(_), .. }, _) => {
+                world.coverage.count(CoveragePoint::GroupsSurveyed)
+            }
+            (
+                ConsumerReadResult::Survey { groups: None, .. }
+                | ConsumerReadResult::Count(_)
+                | ConsumerReadResult::Damaged
+                | ConsumerReadResult::Failed,
+                _,
+            ) => {}
         }
         self.core.read_completed(now, read, found);
     }

@@ -183,6 +183,8 @@ struct ConsumerSimRun {
     pace: SimConsumerCallRate,
     drops_history: bool,
     has_tags: bool,
+    /// Half of the scans that may be surveys are.
+    has_surveys: bool,
     /// The process was asked to stop.
     is_stopping: bool,
     now: MonotonicTime,
@@ -221,6 +223,7 @@ impl ConsumerSimRun {
             pace: SimConsumerCallRate::FAST,
             drops_history: world.clients.goes_wrong(3),
             has_tags: false,
+            has_surveys: seed.is_multiple_of(2),
             is_stopping: false,
             world,
             now: MonotonicTime(0),
@@ -657,6 +660,14 @@ impl ConsumerSimRun {
         let mut through = read.to.unwrap_or(self.commit);
         if self.world.clients.goes_wrong(5) {
             through = OperationIndex(self.world.clients.random.random_range(read.from.0..=through.0));
+        }
+        if let Some(depth) = read.survey_depth
+            && self.has_surveys
+            && self.world.clients.random.random_bool(0.5)
+        {
+            let is_abandoned = self.world.clients.goes_wrong(8);
+            let groups = (!is_abandoned).then(|| self.world.log.survey(read, depth, through));
+            return ConsumerReadResult::Survey { groups, through };
         }
         let mut operations = Vec::new();
         let mut bytes = 0;

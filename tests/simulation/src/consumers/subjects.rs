@@ -1,9 +1,11 @@
 //! The subjects, tags and times of the committed operations.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use raftlog_consumers::{ConsumerReadRequest, ConsumerReadResult};
+use raftlog_consumer_model::grouping::group_of;
+use raftlog_consumers::{ConsumerReadRequest, ConsumerReadResult, SurveyedGroup};
 use raftlog_model::attributes::Tags;
 use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
@@ -149,6 +151,33 @@ impl SubjectIndexModel {
             count: self.count(&due, commit),
             through,
         }
+    }
+
+    /// The groups of the operations that a read selects up to `through`.
+    pub(super) fn survey(
+        &self,
+        read: &ConsumerReadRequest,
+        depth: NonZeroU32,
+        through: OperationIndex,
+    ) -> Vec<SurveyedGroup> {
+        let mut groups = BTreeMap::new();
+        for index in read
+            .from
+            .through(through)
+            .filter(|index| self.is_selected(read, *index))
+        {
+            let name = group_of(self.of(index.0), depth).to_owned();
+            let group = groups.entry(name.clone()).or_insert(SurveyedGroup {
+                name,
+                first: index,
+                time: self.time_of(index.0),
+                last: index,
+                count: 0,
+            });
+            group.last = index;
+            group.count += 1;
+        }
+        groups.into_values().collect()
     }
 
     /// Whether a replicator with this commit index has to wait before it responds.

@@ -127,6 +127,34 @@ fn a_new_group_passes_a_long_backlog_that_costs_one_row() {
 }
 
 #[test]
+fn surveys_find_a_new_group_without_reading_the_backlog_before_it() {
+    let mut fixture = ConsumerFixture::with("", grouped());
+    fixture.surveys = true;
+    fixture.append(&format!("{}b/1 x a/0", jobs("a", 0..50_000)));
+    assert_eq!(
+        format_leases(&fixture.pull_all(4, 1)),
+        "a/0:1 b/1:50001 x:50002 a/1:2"
+    );
+    assert!(fixture.cost.bytes < 4 << 20, "{:?}", fixture.cost);
+    fixture.append(&jobs("b", 2..5));
+    assert_eq!(groups(&mut fixture), "a/ 50001 from 1, b/ 4 from 50001");
+    assert_eq!(fixture.status().pending, Some(50_006));
+}
+
+#[test]
+fn a_survey_with_more_groups_than_there_is_room_for_is_read_instead() {
+    let mut fixture = ConsumerFixture::new(ConsumerLimits {
+        queues_max: 2,
+        ..ConsumerLimits::default()
+    });
+    fixture.surveys = true;
+    fixture.declare(grouped()).unwrap();
+    fixture.append("a/1 b/1 c/1 d/1 a/2");
+    assert!(fixture.status().too_many_groups);
+    assert_eq!(finish_all(&mut fixture, 1).len(), 5);
+}
+
+#[test]
 fn pulls_wait_for_later_groups_only_while_the_position_is_near_them() {
     for (unscanned, waits) in [(10, true), (100_001, false)] {
         let mut fixture = ConsumerFixture::with("a/1 a/2", grouped());

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use itertools::Itertools as _;
 use raftlog_consumer_model::calls::{ConsumerRejection, Request, Response};
+use raftlog_consumer_model::grouping::group_of;
 use raftlog_consumer_model::stored::{self, StoredConsumer};
 use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
-    ConsumerReadRequest, ConsumerReadResult, SubjectSelection, weight,
+    ConsumerReadRequest, ConsumerReadResult, SubjectSelection, SurveyedGroup, weight,
 };
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
@@ -63,6 +65,8 @@ pub(crate) struct ConsumerFixture {
     pub(crate) first: u64,
     /// Reads that begin at this operation meet a damaged chunk.
     pub(crate) damaged: Option<u64>,
+    /// Every scan that may be a survey is one.
+    pub(crate) surveys: bool,
     table: ReplicatedKvTable,
     /// Whether the node commits checkpoints.
     pub(crate) commits: bool,
@@ -181,6 +185,7 @@ impl ConsumerFixture {
             erasures: Vec::new(),
             first: 1,
             damaged: None,
+            surveys: false,
             table: ReplicatedKvTable::default(),
             commits: true,
             uncommitted: None,
@@ -384,6 +389,18 @@ impl ConsumerFixture {
             let through = OperationIndex(time.0 / 100).clamp(read.from - 1, to);
             let count = selected.filter(|it| it.index <= through.0).count() as u64;
             return Some(ConsumerReadResult::Due { count, through });
+        }
+        if let Some(depth) = read.survey_depth.filter(|_| self.surveys) {
+            let groups = selected.into_group_map_by(|it| group_of(&it.subject, depth));
+            let groups = groups.into_iter().map(|(name, own)| SurveyedGroup {
+                name: name.into(),
+                first: OperationIndex(own[0].index),
+                time: UnixMicros(own[0].time_micros),
+                last: OperationIndex(own[own.len() - 1].index),
+                count: own.len() as u64,
+            });
+            let groups = Some(groups.collect());
+            return Some(ConsumerReadResult::Survey { groups, through: to });
         }
         let mut operations = Vec::new();
         let mut bytes = 0;

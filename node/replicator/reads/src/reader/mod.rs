@@ -34,6 +34,7 @@ mod preencoded;
 mod schedule_removal;
 mod search;
 mod since;
+mod survey;
 mod token;
 
 use std::sync::{Arc, Mutex, PoisonError};

@@ -96,14 +96,9 @@ impl SubjectMatchVisitor for SubjectMatchCounter {
         self.matches.is_some() && self.range.within(first, last).is_some()
     }
 
-    fn offer(&mut self, index: OperationIndex) {
-        self.offer_all(&[index]);
-    }
-
-    fn offer_all(&mut self, ascending: &[OperationIndex]) {
-        let from = ascending.partition_point(|index| *index < self.range.first);
-        let to = ascending.partition_point(|index| *index <= self.range.last);
+    fn offer(&mut self, _: &[u8], ascending: &[OperationIndex]) {
+        let count = self.range.select(ascending).len() as u64;
         self.examined += 1;
-        self.matches = self.matches.map(|matches| matches + (to - from) as u64);
+        self.matches = self.matches.map(|matches| matches + count);
     }
 }

@@ -25,10 +25,10 @@ pub(super) fn cutoff_of(cutoffs: &ExpiryCutoffs, subject: &[u8]) -> OperationInd
 pub(super) struct PrefixExtentCache(pub(super) Mutex<BTreeMap<String, IndexedPrefixExtent>>);
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct IndexedPrefixExtent {
-    pub(super) operations: u64,
+pub(crate) struct IndexedPrefixExtent {
+    pub(crate) operations: u64,
     /// The lowest and the highest index.
-    pub(super) ends: Option<(OperationIndex, OperationIndex)>,
+    pub(crate) ends: Option<(OperationIndex, OperationIndex)>,
 }
 
 impl SubjectMatchVisitor for IndexedPrefixExtent {
@@ -40,15 +40,11 @@ impl SubjectMatchVisitor for IndexedPrefixExtent {
         true
     }
 
-    fn offer(&mut self, index: OperationIndex) {
-        let (lowest, highest) = self.ends.unwrap_or((index, index));
-        self.ends = Some((lowest.min(index), highest.max(index)));
-        self.operations += 1;
-    }
-
-    fn offer_all(&mut self, ascending: &[OperationIndex]) {
-        for index in ascending {
-            self.offer(*index);
+    fn offer(&mut self, _: &[u8], ascending: &[OperationIndex]) {
+        if let (Some(&first), Some(&last)) = (ascending.first(), ascending.last()) {
+            let (lowest, highest) = self.ends.unwrap_or((first, last));
+            self.ends = Some((lowest.min(first), highest.max(last)));
+            self.operations += ascending.len() as u64;
         }
     }
 }

@@ -57,12 +57,8 @@ impl<V: SubjectMatchVisitor> SubjectMatchVisitor for KeptMatchVisitor<'_, V> {
         self.common_cutoff < last && self.visitor.wants(first.max(self.common_cutoff + 1), last)
     }
 
-    fn offer(&mut self, index: OperationIndex) {
-        self.visitor.offer(index);
-    }
-
-    fn offer_all(&mut self, ascending: &[OperationIndex]) {
-        self.visitor.offer_all(ascending);
+    fn offer(&mut self, subject: &[u8], ascending: &[OperationIndex]) {
+        self.visitor.offer(subject, ascending);
     }
 }
 

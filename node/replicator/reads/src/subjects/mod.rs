@@ -32,6 +32,7 @@ mod schedule_keys;
 mod search_many;
 mod searched_part;
 mod subscriptions;
+mod survey;
 mod table;
 mod tag_keys;
 mod tag_search;
@@ -63,6 +64,7 @@ use range::NearestSubjectMatchCollector;
 use searched_part::{SearchedPart, SearchedPartSource};
 use subscriptions::SubjectSubscriptions;
 
+pub(crate) use cutoffs::IndexedPrefixExtent;
 pub use due::DueScheduleKeyPage;
 pub use fingerprint::OperationFilterFingerprint;
 pub use offline::oldest_pending_schedule;

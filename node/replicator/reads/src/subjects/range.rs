@@ -94,6 +94,13 @@ impl LogSearchRange {
         }
     }
 
+    /// Those of the ascending indexes that are in the range.
+    pub(super) fn select(self, ascending: &[OperationIndex]) -> &[OperationIndex] {
+        let from = ascending.partition_point(|index| *index < self.first);
+        let to = ascending.partition_point(|index| *index <= self.last);
+        &ascending[from..to]
+    }
+
     pub(super) fn distance(self, index: OperationIndex) -> u64 {
         index.0.abs_diff(self.at(0).0)
     }
@@ -112,11 +119,8 @@ pub(super) trait SubjectMatchVisitor {
     /// Whether to look at matches between `first` and `last`.
     fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool;
 
-    /// Takes a match, which was not offered before.
-    fn offer(&mut self, index: OperationIndex);
-
-    /// Takes the ascending matches of a subject.
-    fn offer_all(&mut self, ascending: &[OperationIndex]);
+    /// Takes matches of a subject, which were not offered before. There may be none.
+    fn offer(&mut self, subject: &[u8], ascending: &[OperationIndex]);
 }
 
 /// Collects the matches that are nearest to the start of a range, whatever the order in which they come.
@@ -187,30 +191,24 @@ impl SubjectMatchVisitor for NearestSubjectMatchCollector {
         !self.is_abandoned
     }
 
-    fn offer(&mut self, index: OperationIndex) {
-        self.examined += 1;
-        let distance = self.range.distance(index);
-        if (self.range.first..=self.range.last).contains(&index) && distance <= self.distance_max() {
-            self.distances.push(distance);
-            if self.distances.len() > self.count {
-                self.distances.pop();
-            }
-        }
-    }
-
     /// Takes those of the ascending matches that may be among the nearest.
-    fn offer_all(&mut self, ascending: &[OperationIndex]) {
-        let from = ascending.partition_point(|index| *index < self.range.first);
-        let to = ascending.partition_point(|index| *index <= self.range.last);
-        let count = self.count.min(to - from);
+    fn offer(&mut self, _: &[u8], ascending: &[OperationIndex]) {
+        let within = self.range.select(ascending);
+        let count = self.count.min(within.len());
         // A subject takes time even if its matches have expired, or are outside the range.
-        self.examined += u64::from(count == 0);
+        self.examined += count.max(1) as u64;
         let nearest = match self.range.direction {
-            LogSearchDirection::Forward => &ascending[from..from + count],
-            LogSearchDirection::Backward => &ascending[to - count..to],
+            LogSearchDirection::Forward => &within[..count],
+            LogSearchDirection::Backward => &within[within.len() - count..],
         };
         for index in nearest {
-            self.offer(*index);
+            let distance = self.range.distance(*index);
+            if distance <= self.distance_max() {
+                self.distances.push(distance);
+                if self.distances.len() > self.count {
+                    self.distances.pop();
+                }
+            }
         }
     }
 }
@@ -226,7 +224,7 @@ mod tests {
         let mut collector = NearestSubjectMatchCollector::new(range, 1);
         for _ in 0..=EXAMINED_MIN {
             assert!(collector.wants(first, last));
-            collector.offer_all(&[OperationIndex(1)]);
+            collector.offer(b"a", &[OperationIndex(1)]);
         }
         assert!(!collector.wants(first, last));
         let found = collector.into_result();

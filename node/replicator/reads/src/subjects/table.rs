@@ -252,7 +252,7 @@ impl SubjectMemtable {
             }
             let cutoff = visitor.cutoff_of(subject);
             let expired = operations.indexes.partition_point(|index| *index <= cutoff);
-            visitor.offer_all(&operations.indexes[expired..]);
+            visitor.offer(subject, &operations.indexes[expired..]);
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
+use raftlog_consumer_model::grouping::group_of;
 use raftlog_consumers::{
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, OperationSelection, SubjectSelection,
     weight,
@@ -45,6 +46,8 @@ const WEIGHT_MIN: usize = 256;
 const RECOUNTED_MAX: u64 = 100_000;
 /// The size of each of these reads.
 const RECOUNT_BYTES: usize = 1 << 20;
+/// A scan of fewer operations is no survey: reading them takes only milliseconds, and fills the caches of the backlogs.
+const SURVEYED_OPERATIONS_MIN: u64 = 8_192;
 /// While a read waits for the end of its range, it checks this often whether the disk is full.
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval of these checks once the other members could not rule out an erasure.
@@ -167,6 +170,9 @@ impl ConsumerHistoryReader {
 
     /// Carries out a read of the core.
     pub(super) async fn read(&self, read: ConsumerReadRequest) -> ConsumerReadResult {
+        if let Some(survey) = self.survey(&read).await {
+            return survey;
+        }
         let range = SubjectFilteredLogRange {
             selection: read.selection,
             from: read.from,
@@ -208,6 +214,23 @@ impl ConsumerHistoryReader {
             LogQueryError::Damaged => ConsumerReadResult::Damaged,
             LogQueryError::Failed => ConsumerReadResult::Failed,
         })
+    }
+
+    /// Serves a long scan from the subject index, if it permits that. `None` if it has to be read, which also reports any failure.
+    async fn survey(&self, read: &ConsumerReadRequest) -> Option<ConsumerReadResult> {
+        let depth = read.survey_depth.filter(|_| read.selection.tags.is_none())?;
+        let to = read.to?.min(*self.reader.index().indexed().borrow());
+        // The index cannot tell tombstones from other operations. A later erasure cancels the read.
+        if to.since(read.from) < SURVEYED_OPERATIONS_MIN || *self.erasures().borrow() >= read.from {
+            return None;
+        }
+        let subjects = read.selection.subjects.clone();
+        let filter = filter_of(&read.selection).ok()?;
+        let surveying = self.reader.survey(filter, read.from, to, move |subject| {
+            subjects.matches(subject).then(|| group_of(subject, depth))
+        });
+        let (groups, through) = surveying.await.ok()?;
+        Some(ConsumerReadResult::Survey { groups, through })
     }
 
     /// No member of a cluster that erases has a cap, so this log alone is searched.

@@ -91,6 +91,28 @@ async fn groups_take_turns_and_show_their_backlogs_through_a_follower() {
 }
 
 #[test_support::test]
+async fn a_new_consumer_finds_the_groups_behind_a_long_backlog() {
+    const JOBS: u64 = 20_000;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let jobs = ConsumerHttpClient::at(&cluster, 1, "jobs");
+    for chunk in Vec::from_iter(1..=JOBS).chunks(1_000) {
+        append_all(&jobs.http, chunk.iter().map(|job| format!("jobs/acme/{job}"))).await;
+    }
+    let late = append_all(&jobs.http, ["jobs/globex/1"]).await;
+    let settings =
+        json!({"start": "first", "lease_timeout": "1h", "group_depth": 2, "max_leases_per_group": 1});
+    let jobs = jobs.create(settings).await;
+    jobs.wait_for(json!({"pending": JOBS + 1, "backlogged_groups": 2}))
+        .await;
+    assert_eq!(jobs.lease("leases=1").await["subject"], "jobs/acme/1");
+    let lease = jobs.lease("leases=1").await;
+    assert_eq!(lease["operations"][0]["index"], late);
+    let acme = json!({"group": "jobs/acme/", "priority": 0, "pending": JOBS, "oldest_pending_index": 1, "leased": 1, "wait": "limit"});
+    jobs.wait_for_groups("", json!({"groups": [acme], "more": false}))
+        .await;
+}
+
+#[test_support::test]
 async fn omitted_settings_of_groups_are_kept_and_invalid_ones_are_named() {
     let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let jobs = ConsumerHttpClient::at(&cluster, 1, "jobs");

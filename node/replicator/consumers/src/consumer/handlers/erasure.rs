@@ -112,6 +112,7 @@ impl<'a> ConsumerErasureHandler<'a> {
             ConsumerReadResult::Gone { first } => self.mark_applied(first - 1),
             ConsumerReadResult::Count(_)
             | ConsumerReadResult::Due { .. }
+            | ConsumerReadResult::Survey { .. }
             | ConsumerReadResult::Damaged
             | ConsumerReadResult::Failed => {}
         }

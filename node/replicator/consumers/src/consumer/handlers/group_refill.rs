@@ -154,6 +154,7 @@ impl<'a> GroupRefillHandler<'a> {
             }
             ConsumerReadResult::Count(_)
             | ConsumerReadResult::Due { .. }
+            | ConsumerReadResult::Survey { .. }
             | ConsumerReadResult::Damaged
             | ConsumerReadResult::Failed => {}
         }

@@ -218,6 +218,7 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
                 ConsumerReadResult::Gone { .. }
                 | ConsumerReadResult::Count(_)
                 | ConsumerReadResult::Due { .. }
+                | ConsumerReadResult::Survey { .. }
                 | ConsumerReadResult::Damaged
                 | ConsumerReadResult::Failed => {}
             }
@@ -323,6 +324,7 @@ fn check_next_operation(queue: &mut OpenQueue, found: &ConsumerReadResult, ready
         ConsumerReadResult::Gone { .. } => true,
         ConsumerReadResult::Count(_)
         | ConsumerReadResult::Due { .. }
+        | ConsumerReadResult::Survey { .. }
         | ConsumerReadResult::Damaged
         | ConsumerReadResult::Failed => return,
     };

@@ -1,4 +1,7 @@
-//! A **scan** reads the matches after the position.
+//! A **scan** reads the matches after the position. With groups, a **survey** may take its place, so that the position passes a long backlog
+//! without reading it.
+
+use std::num::NonZeroU32;
 
 use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_model::ids::OperationIndex;
@@ -9,6 +12,7 @@ use raftlog_time::MonotonicTime;
 use crate::ConsumerContext;
 use crate::consumer::budget::{READ_BYTES_MAX, SCAN_DIVISOR, SCHEDULED_BYTES};
 use crate::consumer::parts::backlog::{DeliveryBacklog, RetentionGap};
+use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
 use crate::consumer::parts::prefetch::PrefetchPolicy;
 use crate::consumer::parts::reads::{ConsumerReadState, IDLE_INTERVAL};
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
@@ -22,6 +26,7 @@ const IDLE_GROUPS_SCAN_BYTES: usize = 256 << 10;
 
 pub(crate) struct ConsumerLogScanHandler<'a> {
     settings: &'a ValidatedConsumerSettings,
+    checkpoints: &'a ConsumerCheckpointTracker,
     prefetch: &'a PrefetchPolicy,
     schedule: &'a ConsumerWakeupSchedule,
     backlog: &'a mut DeliveryBacklog,
@@ -32,6 +37,7 @@ impl<'a> ConsumerLogScanHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             settings: &consumer.settings,
+            checkpoints: &consumer.checkpoints,
             prefetch: &consumer.prefetch,
             schedule: &consumer.schedule,
             backlog: &mut consumer.backlog,
@@ -66,8 +72,17 @@ impl<'a> ConsumerLogScanHandler<'a> {
         let from = self.backlog.read_ahead.scanned() + 1;
         let to = Some(self.backlog.wanted_through()).filter(|wanted| *wanted >= from);
         if is_wanted && self.backlog.gap().is_none_or(|gap| now >= gap.retry_at) {
-            self.reads.begin_scan(self.settings, from, to, bytes, context);
+            let survey_depth = self.survey_depth();
+            self.reads
+                .begin_scan(self.settings, from, to, bytes, survey_depth, context);
         }
+    }
+
+    /// The depth of the groups, if the position may pass further matches unread. With a delay, it has to know the time of each.
+    fn survey_depth(&self) -> Option<NonZeroU32> {
+        let may_pass = self.checkpoints.is_stored() && self.backlog.read_ahead.first().is_none();
+        let grouping = self.settings.grouping.as_ref()?;
+        (may_pass && self.settings.delay.is_zero()).then_some(grouping.depth())
     }
 
     pub(crate) fn read_completed(
@@ -87,6 +102,15 @@ impl<'a> ConsumerLogScanHandler<'a> {
                     self.reads.set_next_idle_scan(now + IDLE_INTERVAL);
                 }
                 self.add_matches(operations, through, context);
+            }
+            ConsumerReadResult::Survey { groups, through } => {
+                let is_usable = |groups: &Vec<_>| {
+                    self.survey_depth().is_some() && self.backlog.has_room_for_surveyed(groups)
+                };
+                match groups.filter(is_usable) {
+                    Some(groups) => self.backlog.pass_surveyed(groups, through),
+                    None => self.reads.forgo_surveys(through),
+                }
             }
             ConsumerReadResult::Gone { first } => {
                 plant!(GoneSkipped, return self.add_matches(vec![], first - 1, context));

@@ -21,6 +21,7 @@ use super::read_ahead::ReadAheadBuffer;
 use crate::ConsumerContext;
 use crate::consumer::budget::{ONE_QUEUE_DIVISOR, PASSED_DIVISOR};
 use crate::consumer::delay;
+use crate::read::SurveyedGroup;
 
 /// The position that passes a match to its queue.
 #[derive(Debug, Clone, Copy)]
@@ -63,8 +64,8 @@ pub(crate) struct RetentionGap {
     pub(crate) retry_at: MonotonicTime,
 }
 
-/// Keeps the [invariant of consumers](crate): only [`Self::pass`] and [`Self::pass_to_groups`] move a position past a match, and they
-/// hand it to its queue, or to the backlog of its group.
+/// Keeps the [invariant of consumers](crate): only [`Self::pass`], [`Self::pass_to_groups`] and [`Self::pass_surveyed`] move a position
+/// past a match, and they hand it to its queue, or to the backlog of its group.
 #[derive(Debug)]
 pub(crate) struct DeliveryBacklog {
     /// The order of a consumer never changes.
@@ -227,12 +228,33 @@ impl DeliveryBacklog {
         }
     }
 
+    /// Whether all these groups have a backlog, or can get one.
+    pub(crate) fn has_room_for_surveyed(&self, groups: &[SurveyedGroup]) -> bool {
+        let names = groups.iter().map(|group| group.name.as_str());
+        let new = names.filter(|name| self.queues.groups.backlog_of_subject(name).is_none());
+        self.queues.has_room_for_backlogs(new)
+    }
+
+    /// Moves the position past the matches that a survey has found up to `through`. No earlier match may be left.
+    pub(crate) fn pass_surveyed(&mut self, mut groups: Vec<SurveyedGroup>, through: OperationIndex) {
+        self.gap = None;
+        self.has_passed_match |= !groups.is_empty();
+        let count = groups.iter().map(|group| group.count).sum();
+        self.read_ahead.pass_unread(count, through);
+        // New groups get their turns in the order of the log.
+        groups.sort_unstable_by_key(|group| group.first);
+        for group in &groups {
+            self.queues.groups.append_unread(group);
+        }
+    }
+
     /// Whether the position waits because the group of the next match cannot get a backlog.
     pub(crate) fn has_too_many_groups(&self) -> bool {
         let subject = self.first(MatchSource::Consumer).map(|first| &*first.queue);
         let grouped = subject.zip(self.queues.groups.grouping());
-        grouped
-            .is_some_and(|(subject, grouping)| !self.queues.has_room_for_backlog(grouping.group_of(subject)))
+        grouped.is_some_and(|(subject, grouping)| {
+            !self.queues.has_room_for_backlogs([grouping.group_of(subject)])
+        })
     }
 
     /// Whether scans may still find further groups up to this commit index.

@@ -169,6 +169,16 @@ impl ReadAheadBuffer {
         self.scanned = self.scanned.max(index);
     }
 
+    /// Moves the position up to an index, past this many matches that were not read.
+    pub(super) fn pass_unread(&mut self, count: u64, through: OperationIndex) {
+        assert!(
+            self.operations.is_empty() && self.scheduled.is_empty(),
+            "no match is overtaken"
+        );
+        self.match_count += count;
+        self.scanned = through;
+    }
+
     /// Moves the position past the first operation.
     pub(super) fn pop(&mut self) -> Option<CachedOperation> {
         let first = self.operations.pop_front()?;

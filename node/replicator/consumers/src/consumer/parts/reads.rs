@@ -1,5 +1,6 @@
 //! The reads of a consumer that are in progress, and when the next may begin.
 
+use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,8 @@ pub(crate) struct ConsumerReadState {
     consumer: Arc<str>,
     generation: ConsumerGeneration,
     scan: Option<ConsumerReadRequest>,
+    /// The operations up to here have to be read, because their survey has failed.
+    unsurveyed_through: OperationIndex,
     /// An inactive consumer does not scan before this time.
     idle_until: MonotonicTime,
     /// After a failed read, no scan or refill begins before this time.
@@ -53,6 +56,7 @@ impl ConsumerReadState {
             consumer,
             generation: context.next_generation(),
             scan: None,
+            unsurveyed_through: OperationIndex(0),
             idle_until: AT_ONCE,
             failed_until: AT_ONCE,
             damage: None,
@@ -106,6 +110,7 @@ impl ConsumerReadState {
             from,
             to,
             bytes_max: bytes_max.clamp(1, READ_BYTES_MAX),
+            survey_depth: None,
         }
     }
 
@@ -125,7 +130,9 @@ impl ConsumerReadState {
         if matches!(found, ConsumerReadResult::Damaged | ConsumerReadResult::Failed) {
             self.failed_until = now + FAILURE_WAIT;
         }
-        if let ConsumerReadResult::Operations { through, .. } = *found {
+        if let ConsumerReadResult::Operations { through, .. } | ConsumerReadResult::Survey { through, .. } =
+            *found
+        {
             assert!(
                 read.from <= through && read.to.is_none_or(|to| through <= to),
                 "a result is within its read"
@@ -145,7 +152,10 @@ impl ConsumerReadState {
                 _,
             ) => {}
             (_, ConsumerReadResult::Damaged) => self.damage = Some((read.from, now)),
-            (_, ConsumerReadResult::Operations { .. }) => {
+            (
+                _,
+                ConsumerReadResult::Operations { .. } | ConsumerReadResult::Survey { groups: Some(_), .. },
+            ) => {
                 self.damage.take_if(|(from, _)| *from == read.from);
             }
             _ => {}
@@ -188,6 +198,7 @@ impl ConsumerReadState {
         from: OperationIndex,
         to: Option<OperationIndex>,
         bytes: usize,
+        survey_depth: Option<NonZeroU32>,
         context: &mut ConsumerContext,
     ) {
         // A scan with an end is never replaced. A scan that waits for a match is replaced if one with an end is needed, or one with
@@ -198,10 +209,18 @@ impl ConsumerReadState {
             scan.to.is_none() && (to.is_some() || scan.from != from || !sizes.contains(&scan.bytes_max))
         });
         if is_new {
-            let read = self.request(ConsumerReadPurpose::Scan, settings.selection(), from, to, bytes);
+            let read = ConsumerReadRequest {
+                survey_depth: survey_depth.filter(|_| to.is_some() && from > self.unsurveyed_through),
+                ..self.request(ConsumerReadPurpose::Scan, settings.selection(), from, to, bytes)
+            };
             self.scan = Some(read.clone());
             context.effects.push(ConsumerEffect::Read(read));
         }
+    }
+
+    /// Has scans read the operations up to this index.
+    pub(crate) fn forgo_surveys(&mut self, through: OperationIndex) {
+        self.unsurveyed_through = through;
     }
 
     /// Returns false if the scan was replaced.

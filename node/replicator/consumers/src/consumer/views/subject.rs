@@ -135,6 +135,7 @@ impl<'a> SubjectProgressView<'a> {
             }
             ConsumerReadResult::Count(_)
             | ConsumerReadResult::Due { .. }
+            | ConsumerReadResult::Survey { .. }
             | ConsumerReadResult::Damaged
             | ConsumerReadResult::Failed => return None,
         };

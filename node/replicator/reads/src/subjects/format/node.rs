@@ -57,8 +57,7 @@ impl BTreeNodeBuilder {
     }
 
     fn add(&mut self, subject: &[u8], indexes: RangeInclusive<OperationIndex>, numbers: &[u64]) {
-        let pairs = self.subject.iter().zip(subject);
-        let shared = pairs.take_while(|(before, now)| before == now).count();
+        let shared = shared_length(&self.subject, subject);
         let rest = &subject[shared..];
         encode_varint(shared as u64, &mut self.bytes);
         encode_varint(rest.len() as u64, &mut self.bytes);
@@ -93,6 +92,30 @@ impl BTreeNodeReader {
         }
     }
 
+    /// Passes the first entries of a leaf, as far as they are below a key. This is faster than reading them, because an entry
+    /// that shares more with the previous one than that shares with the key is below the key too.
+    pub(super) fn skip_below(&mut self, key: &[u8]) -> Result<(), IndexFileReadError> {
+        assert_eq!(self.consumed, 0, "no entry was read");
+        // The number of bytes that the last passed entry shares with the key.
+        let mut matched = 0;
+        let mut rest = &self.bytes[..];
+        while !rest.is_empty() {
+            let (shared, text, _) = take_entry::<1>(&mut rest)?;
+            if shared <= matched {
+                let wanted = &key[shared..];
+                let same = shared_length(text, wanted);
+                if text.get(same) >= wanted.get(same) {
+                    break;
+                }
+                matched = shared + same;
+            }
+            self.consumed = self.bytes.len() - rest.len();
+        }
+        // The next entry needs no more of the previous one.
+        self.subject.extend_from_slice(&key[..matched]);
+        Ok(())
+    }
+
     /// The next entry of a leaf.
     pub(super) fn next_operation(&mut self) -> Result<Option<OperationIndex>, IndexFileReadError> {
         Ok(self.next_entry()?.map(|[index]| OperationIndex(index)))
@@ -114,18 +137,12 @@ impl BTreeNodeReader {
         if rest.is_empty() {
             return Ok(None);
         }
-        let shared = length(&mut rest)?;
-        let further = length(&mut rest)?;
-        if shared > self.subject.len() || shared + further > KEY_BYTES_MAX {
+        let (shared, text, numbers) = take_entry(&mut rest)?;
+        if shared > self.subject.len() || shared + text.len() > KEY_BYTES_MAX {
             return Err(INVALID);
         }
-        let (text, mut rest) = rest.split_at_checked(further).ok_or(INVALID)?;
         self.subject.truncate(shared);
         self.subject.extend_from_slice(text);
-        let mut numbers = [0; N];
-        for number in &mut numbers {
-            *number = decode_varint(&mut rest).map_err(|_| INVALID)?;
-        }
         self.consumed = self.bytes.len() - rest.len();
         Ok(Some(numbers))
     }
@@ -154,11 +171,7 @@ impl BTreeInnerNode {
         let subject = |(place, _): &(Range<usize>, _)| &node.subjects[place.clone()];
         let [first, last] =
             [node.children.first(), node.children.last()].map(|child| child.map_or(&[][..], subject));
-        node.shared = first
-            .iter()
-            .zip(last)
-            .take_while(|(one, other)| one == other)
-            .count();
+        node.shared = shared_length(first, last);
         node.abbreviations = node
             .children
             .iter()
@@ -217,6 +230,30 @@ fn abbreviation(subject: &[u8], shared: usize) -> u32 {
     u32::from_be_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)))
 }
 
+/// The number of bytes with which both begin.
+fn shared_length(one: &[u8], other: &[u8]) -> usize {
+    one.iter()
+        .zip(other)
+        .take_while(|(one, other)| one == other)
+        .count()
+}
+
+/// Takes an entry: the number of bytes that its subject shares with the previous one, the further bytes, and its numbers.
+#[inline]
+fn take_entry<'a, const N: usize>(
+    from: &mut &'a [u8],
+) -> Result<(usize, &'a [u8], [u64; N]), IndexFileReadError> {
+    let shared = length(from)?;
+    let further = length(from)?;
+    let text = from.split_off(..further).ok_or(INVALID)?;
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        *number = decode_varint(from).map_err(|_| INVALID)?;
+    }
+    Ok((shared, text, numbers))
+}
+
+#[inline]
 fn length(from: &mut &[u8]) -> Result<usize, IndexFileReadError> {
     let length = decode_varint(from).map_err(|_| INVALID)?;
     u16::try_from(length).map(usize::from).map_err(|_| INVALID)

@@ -135,6 +135,7 @@ impl<S: IndexByteSource> IndexFileReader<S> {
             at = child.at;
         }
         let mut leaf = walk.node(at)?;
+        leaf.skip_below(start.prefix())?;
         // The last operation of the tag in the range, if the next leaf may have more.
         let mut unfinished = None;
         while let Some(index) = leaf.next_operation()? {
@@ -144,7 +145,6 @@ impl<S: IndexByteSource> IndexFileReader<S> {
                     take(index, subject);
                     unfinished = Some(index);
                 }
-                None if *leaf.subject < *start.prefix() => {}
                 _ => {
                     unfinished = None;
                     break;
@@ -451,15 +451,13 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
     ) -> Result<(), IndexFileReadError> {
         let Some(below) = height.checked_sub(1) else {
             let mut node = self.node(at)?;
+            node.skip_below(&pattern.text)?;
             while let Some(index) = node.next_operation()? {
-                if *node.subject < *pattern.text {
-                    continue;
-                }
                 if !pattern.matches(&node.subject) {
                     break;
                 }
                 if index > visitor.cutoff_of(&node.subject) {
-                    visitor.offer(index);
+                    visitor.offer(&node.subject, &[index]);
                 }
             }
             return Ok(());

@@ -73,6 +73,58 @@ fn counts_read_the_log_only_in_gaps() {
 }
 
 #[test]
+fn surveys_describe_each_group_or_leave_the_range_to_a_read() {
+    fn first_segment(subject: &str) -> Option<&str> {
+        subject.split_once('/').map(|(name, _)| name)
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
+    run_process(directory.path(), &Arc::default(), async |process| {
+        let job = |number: u64| format!("{}/{}", number % 7 / 6, number % 50);
+        let mut subjects: Vec<_> = (0..3_000).map(job).collect();
+        subjects[100] = "in-no-group".into();
+        subjects[2_900] = String::new();
+        process.commit(&subjects, random);
+        process.settled().await;
+        let log = process.log.lock().unwrap().operations.clone();
+        let reader = process.reader();
+        for prefixes in [&[][..], &["0/1", "1/"]] {
+            let filter = filter(&[], prefixes).unwrap();
+            let mut surveyed = 0;
+            let mut from = OperationIndex(5);
+            while from.0 <= 2_990 {
+                let survey = reader.survey(filter.clone(), from, OperationIndex(2_990), first_segment);
+                let (groups, through) = survey.await.unwrap();
+                let within = log.iter().filter(|it| (from..=through).contains(&it.index));
+                let matches: Vec<_> = within
+                    .filter(|it| filter.as_ref().is_none_or(|own| it.matches(own)))
+                    .collect();
+                if let Some(groups) = groups {
+                    assert!(matches.iter().all(|it| !it.subject().is_empty()));
+                    let expected = ["0", "1"].into_iter().filter_map(|name| {
+                        let own = matches
+                            .iter()
+                            .filter(|it| first_segment(it.subject()) == Some(name));
+                        let first = own.clone().next()?;
+                        Some(raftlog_replicate_log::selection::SurveyedGroup {
+                            name: name.into(),
+                            first: first.index,
+                            time: first.attributes.as_ref()?.time,
+                            last: own.clone().next_back()?.index,
+                            count: own.count() as u64,
+                        })
+                    });
+                    assert_eq!(groups, Vec::from_iter(expected), "{from}..={through}");
+                    surveyed += through.since(from);
+                }
+                from = through + 1;
+            }
+            assert!(surveyed > 2_000, "{surveyed} for {prefixes:?}");
+        }
+    });
+}
+
+#[test]
 fn the_operation_at_a_time_is_found_unless_it_may_have_been_dropped() {
     let directory = tempfile::tempdir().unwrap();
     let random = &mut ChaCha8Rng::seed_from_u64(1);

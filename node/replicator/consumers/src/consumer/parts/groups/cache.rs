@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use raftlog_consumer_model::stored::StoredGroupRow;
+use raftlog_planted::plant;
 
 use super::{GroupBacklog, SubjectGroupTable};
 use crate::consumer::budget::{BACKLOGS_DIVISOR, READ_BYTES_MAX};
 use crate::consumer::parts::queue::CachedOperation;
+use crate::read::SurveyedGroup;
 
 /// With more backlogs, the usual budget leaves each so little that most reads would be small.
 const FEW_BACKLOGS_MAX: usize = 256;
@@ -67,20 +68,28 @@ impl SubjectGroupTable {
         let index = cached.index();
         let subject = Arc::clone(&cached.queue);
         self.edit_group_of(&subject, |group| {
-            let backlog = group.backlog.get_or_insert_with(|| {
-                let row = StoredGroupRow {
-                    next: index,
-                    time: cached.time(),
-                };
-                let mut backlog = GroupBacklog::new(row, index - 1);
-                backlog.depth.is_tracked = true;
-                Box::new(backlog)
-            });
+            let backlog = group.backlog_or_begin(index, cached.time());
             if backlog.is_complete() {
                 backlog.offer(cached, bytes_max);
             }
             backlog.last = index;
             backlog.depth.count += 1;
+        });
+        self.divide_budget();
+    }
+
+    /// Like [`Self::append`], for matches that a refill has to read.
+    pub(crate) fn append_unread(&mut self, matches: &SurveyedGroup) {
+        // The name of a group is a subject of that group.
+        self.edit_group_of(&matches.name, |group| {
+            let backlog = group.backlog_or_begin(matches.first, matches.time);
+            let is_complete = backlog.is_complete();
+            plant!(SurveySkipsUnread, let is_complete = true);
+            if is_complete {
+                backlog.matches.skip_through(matches.first - 1);
+            }
+            backlog.last = matches.last;
+            backlog.depth.count += matches.count.cast_signed();
         });
         self.divide_budget();
     }

@@ -54,6 +54,15 @@ impl SubjectGroup {
         }
     }
 
+    /// Its backlog. If it has none, one begins for the operation with this index and time, which the caller has to add.
+    pub(super) fn backlog_or_begin(&mut self, next: OperationIndex, time: UnixMicros) -> &mut GroupBacklog {
+        self.backlog.get_or_insert_with(|| {
+            let mut backlog = GroupBacklog::new(StoredGroupRow { next, time }, next - 1);
+            backlog.depth.is_tracked = true;
+            Box::new(backlog)
+        })
+    }
+
     /// Whether it has a first attempt, or a read may bring one.
     pub(crate) fn has_work(&self) -> bool {
         !self.ready.is_empty()

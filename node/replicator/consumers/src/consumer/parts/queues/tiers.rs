@@ -66,10 +66,13 @@ impl ActiveDeliveryQueueTable {
         self.footprint.places(self.allowance.queues_max)
     }
 
-    /// Whether a group with this name can get a backlog.
-    pub(crate) fn has_room_for_backlog(&self, name: &str) -> bool {
+    /// Whether the groups with these names can all get a backlog.
+    pub(crate) fn has_room_for_backlogs<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> bool {
         let QueueAllowance { queues_max, places } = self.allowance;
-        let of_backlogs = self.groups.footprint().with(name).places(queues_max);
+        let footprint = names
+            .into_iter()
+            .fold(self.groups.footprint(), QueueFootprint::with);
+        let of_backlogs = footprint.places(queues_max);
         of_backlogs == 0
             || (of_backlogs <= places / BACKLOG_PLACES_DIVISOR
                 && of_backlogs + self.places_of_queues() <= places)
