@@ -6,8 +6,8 @@
 use raftlog_model::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-/// The two or three operations of a firing share an entry and need no request, so each counts as this percentage of an append.
-const OPERATION_COST_PERCENT: u64 = 75;
+/// The event of a firing costs this percentage of an append, together with its marker. So does the next setting of a series.
+const OPERATION_COST_PERCENT: u64 = 150;
 
 #[derive(Debug)]
 pub(crate) struct WriterTurn {
@@ -20,12 +20,17 @@ pub(crate) struct WriterTurn {
 }
 
 impl WriterTurn {
-    /// The turn after a round that began when the log ended at `last_index`, and whose firings have that many operations.
-    pub(crate) fn after(round_began: MonotonicTime, last_index: OperationIndex, operations: u64) -> Self {
+    /// The turn after a round that began when the log ended at `last_index`, and whose firings have that many operations in all.
+    pub(crate) fn after(
+        round_began: MonotonicTime,
+        last_index: OperationIndex,
+        firings: u64,
+        operations: u64,
+    ) -> Self {
         Self {
             round_began,
             own_end: last_index.saturating_add(operations),
-            owed_operations: operations * OPERATION_COST_PERCENT / 100,
+            owed_operations: operations.saturating_sub(firings) * OPERATION_COST_PERCENT / 100,
             ends: None,
         }
     }

@@ -167,7 +167,12 @@ impl ScheduleWalk {
                 }
                 self.finish_round(&plan);
                 if plan.has_backlog {
-                    self.turn = Some(WriterTurn::after(self.round_began, self.through, plan.operations));
+                    self.turn = Some(WriterTurn::after(
+                        self.round_began,
+                        self.through,
+                        plan.keys.len() as u64,
+                        plan.operations,
+                    ));
                     self.begin_round(now, answer.log_end);
                 }
             }

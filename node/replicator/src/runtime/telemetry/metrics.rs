@@ -85,7 +85,7 @@ raftlog_metrics::declare! {
         expiry_pending_chunks: Gauge = "raftlog_replicator_expiry_pending_chunks",
         /// Size of the chunks, which hold the sealed history
         chunk_bytes: Gauge = "raftlog_replicator_chunk_bytes",
-        /// Without a cap: last operation index in a chunk
+        /// Last operation index in a chunk
         sealed: Gauge = "raftlog_replicator_sealed_index",
         /// Without a cap: 1 while a chunk is known to be damaged or missing
         chunk_damaged: Gauge = "raftlog_replicator_chunk_damaged",
