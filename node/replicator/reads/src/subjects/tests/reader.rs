@@ -89,7 +89,7 @@ fn surveys_describe_each_group_or_leave_the_range_to_a_read() {
         let log = process.log.lock().unwrap().operations.clone();
         let reader = process.reader();
         for prefixes in [&[][..], &["0/1", "1/"]] {
-            let filter = filter(&[], prefixes).unwrap();
+            let filter = super::filter(&[], prefixes).unwrap();
             let mut surveyed = 0;
             let mut from = OperationIndex(5);
             while from.0 <= 2_990 {
