@@ -63,7 +63,7 @@ impl DatedSubmission {
         let mut unchanged_since = BTreeMap::new();
         // For each schedule so far, the pending series if its due time still holds.
         let mut kept: BTreeMap<String, Option<&PendingSeries>> = BTreeMap::new();
-        // Equal data would have made the submission this much longer.
+        // Equal data would have made the submission this much longer. That counts too, or the limit of its size would confirm a guess.
         let mut unlinked_bytes = 0;
         for ((envelope, data), number) in dated.iter_mut().zip(1..).filter(|((it, _), _)| it.is_schedule()) {
             let subject = envelope.subject();

@@ -319,7 +319,7 @@ impl ConsumerCore {
         found: ConsumerReadResult,
     ) {
         if let Some(epoch) = &mut self.epoch {
-            epoch.read_completed(now, read, found, &self.context);
+            epoch.read_completed(now, read, found, &mut self.context);
         }
     }
 

@@ -12,6 +12,8 @@ use raftlog_time::UnixMicros;
 const RETURN_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// A series without a next time waits for another leader. The walk comes back only to see whether it is still pending.
 const UNDATED_RETURN_INTERVAL: Duration = Duration::from_mins(1);
+/// Each return visits all later keys again. So the interval grows to this share of the time for which the series has been due.
+const UNDATED_AGE_DIVISOR: u64 = 8;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HeldSchedules {
@@ -49,9 +51,10 @@ impl HeldSchedules {
 
     /// A series that is due at the log time `now`, and has no next time.
     pub(crate) fn undated(key: ScheduleKey, now: UnixMicros) -> Self {
+        let by_age = Duration::from_micros(now.0.saturating_sub(key.time.0) / UNDATED_AGE_DIVISOR);
         Self {
             first: key,
-            release: now + UNDATED_RETURN_INTERVAL,
+            release: now + UNDATED_RETURN_INTERVAL.max(by_age),
             lead: Duration::ZERO,
         }
     }

@@ -223,7 +223,7 @@ impl ConsumerSimRun {
             pace: SimConsumerCallRate::FAST,
             drops_history: world.clients.goes_wrong(3),
             has_tags: false,
-            has_surveys: seed.is_multiple_of(2),
+            has_surveys: seed % 4 >= 2,
             is_stopping: false,
             world,
             now: MonotonicTime(0),

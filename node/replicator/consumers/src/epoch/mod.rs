@@ -288,11 +288,19 @@ impl ConsumerEpoch {
         now: MonotonicTime,
         read: &ConsumerReadRequest,
         found: ConsumerReadResult,
-        context: &ConsumerContext,
+        context: &mut ConsumerContext,
     ) {
+        // A survey takes places of the pool, which others may have taken since the last poll.
+        let takes_places = matches!(found, ConsumerReadResult::Survey { .. });
+        if takes_places {
+            self.count_pool(context);
+        }
         if let ConsumerReadPurpose::Subject(call) = read.purpose {
             self.view_read_completed(call, read, found);
         } else if let Some(consumer) = self.consumers.get_mut(&read.consumer) {
+            if takes_places {
+                QueuePoolHandler::of(consumer).update_allowance(context);
+            }
             consumer.read_completed(now, read, found, context);
         }
     }

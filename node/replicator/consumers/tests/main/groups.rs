@@ -137,7 +137,10 @@ fn surveys_find_a_new_group_without_reading_the_backlog_before_it() {
     );
     assert!(fixture.cost.bytes < 4 << 20, "{:?}", fixture.cost);
     fixture.append(&jobs("b", 2..5));
-    assert_eq!(groups(&mut fixture), "a/ 50001 from 1, b/ 4 from 50001");
+    assert_eq!(
+        groups(&mut fixture),
+        "a/ 50001 from 1, b/ 4 from 50001,  1 from 50002"
+    );
     assert_eq!(fixture.status().pending, Some(50_006));
 }
 

@@ -17,7 +17,8 @@ impl OperationReader {
     /// Surveys the matches of a filter without tags, from `from` up to the committed operation `to`. Tombstones are among them. `group_of`
     /// returns the name of a subject's group, or `None` to leave the subject out.
     ///
-    /// Returns the groups, and the last operation that the survey covers. Without groups, the caller has to read the log up to there.
+    /// Returns the groups, and the last operation that the survey covers. Without groups, the caller has to read the log up to there, which
+    /// also reports operations that are dropped or damaged.
     pub async fn survey(
         &self,
         filter: Option<OperationFilter>,
@@ -29,11 +30,11 @@ impl OperationReader {
         let patterns = filter.clone().unwrap_or_else(OperationFilter::any_subject);
         let survey = self.index.survey(patterns, range, group_of).await;
         let survey = survey.map_err(|_| LogReadError::Stopping)?;
-        // Operations that were dropped meanwhile may be missing from the index.
-        self.first_readable_from(from, filter.as_ref())?;
+        // Operations that were dropped may be missing from the index.
+        let is_kept = self.first_readable_from(from, filter.as_ref()).is_ok();
         let operations = survey.reached.since(from) + 1;
         // Operations without a subject match the absence of a filter, but the index lacks them.
-        let is_whole = filter.is_some() || survey.matches == operations;
+        let is_whole = is_kept && (filter.is_some() || survey.matches == operations);
         let groups_max = operations.div_ceil(OPERATIONS_PER_GROUP_MIN);
         let Some(groups) = survey
             .groups
@@ -42,26 +43,24 @@ impl OperationReader {
             return Ok((None, survey.reached));
         };
         let groups = stream::iter(groups).map(|(name, extent)| self.with_time(name, extent));
-        let groups: Vec<_> = groups.buffered(FETCHES_MAX).try_collect().await?;
-        Ok((groups.into_iter().collect(), survey.reached))
+        let groups = groups.buffered(FETCHES_MAX).map(|group| group.ok_or(()));
+        Ok((groups.try_collect().await.ok(), survey.reached))
     }
 
-    /// `None` if the group's first operation has expired meanwhile.
-    async fn with_time(
-        &self,
-        name: String,
-        extent: IndexedPrefixExtent,
-    ) -> Result<Option<SurveyedGroup>, LogReadError> {
+    /// `None` if the group's first operation cannot be read, or has expired meanwhile.
+    async fn with_time(&self, name: String, extent: IndexedPrefixExtent) -> Option<SurveyedGroup> {
         let (first, last) = extent.ends.expect("a group has an operation");
-        let operation = self.fetch(first, first, 1).await?.pop_if(|it| !it.is_hole());
-        Ok(operation
-            .and_then(|it| it.attributes)
-            .map(|attributes| SurveyedGroup {
-                name,
-                first,
-                time: attributes.time,
-                last,
-                count: extent.operations,
-            }))
+        let operation = self
+            .fetch(first, first, 1)
+            .await
+            .ok()?
+            .pop_if(|it| !it.is_hole())?;
+        Some(SurveyedGroup {
+            name,
+            first,
+            time: operation.attributes?.time,
+            last,
+            count: extent.operations,
+        })
     }
 }

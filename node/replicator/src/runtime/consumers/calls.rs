@@ -122,14 +122,22 @@ impl ConsumerRuntime {
             return Ok(());
         }
         // A full disk may take no operation until consumers have finished others, so that those can expire.
-        if self.handle.status().disk_full
-            && self.history.search_erasure(own + 1, needed).await != MissedErasure::Possible
-        {
-            // Later pulls need not ask again, unless another epoch has begun.
-            let _ =
-                self.first_pull_commit
-                    .compare_exchange(needed.0, own.0, Ordering::AcqRel, Ordering::Acquire);
-            return Ok(());
+        if self.handle.status().disk_full {
+            match self.history.search_erasure(own + 1, needed).await {
+                MissedErasure::RuledOut => {
+                    // Later pulls need not ask again, unless another epoch has begun.
+                    let _ = self.first_pull_commit.compare_exchange(
+                        needed.0,
+                        own.0,
+                        Ordering::AcqRel,
+                        Ordering::Acquire,
+                    );
+                    return Ok(());
+                }
+                // The next pull asks again, because a member that has an erasure may have returned.
+                MissedErasure::Unconfirmed => return Ok(()),
+                MissedErasure::Possible => {}
+            }
         }
         match timeout(ERASURES_WAIT, self.history.wait_for_commit(needed)).await {
             Ok(Ok(_)) => Ok(()),

@@ -3,7 +3,9 @@
 //!
 //! A query runs in steps. Each step does a bounded amount of work, and holds a slot of a semaphore meanwhile. Slots are given in the order
 //! of arrival, and a consumer has few reads at a time, so no consumer starves another. Watches do not use these slots.
+//! The step of a count or a survey goes through one part of the subject index.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,7 +92,7 @@ impl From<LogReadError> for LogQueryError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MissedErasure {
     RuledOut,
-    /// There is none as far as their replicators have got. A leader confirms an erasure to its client only once its replicator has it.
+    /// There is none as far as the replicators that respond have got. A leader confirms an erasure to its client only once its replicator has it.
     Unconfirmed,
     Possible,
 }
@@ -170,9 +172,6 @@ impl ConsumerHistoryReader {
 
     /// Carries out a read of the core.
     pub(super) async fn read(&self, read: ConsumerReadRequest) -> ConsumerReadResult {
-        if let Some(survey) = self.survey(&read).await {
-            return survey;
-        }
         let range = SubjectFilteredLogRange {
             selection: read.selection,
             from: read.from,
@@ -193,12 +192,16 @@ impl ConsumerHistoryReader {
             | ConsumerReadPurpose::CountShallow(_)
             | ConsumerReadPurpose::Erasures
             | ConsumerReadPurpose::Subject(_) => {
-                let request = FilteredLogReadRequest {
+                let mut request = FilteredLogReadRequest {
                     range,
                     bytes_max: read.bytes_max,
                 };
                 let response = if read.to.is_some() {
-                    self.read_committed_part(request).await
+                    request.limit_to(self.wait_for_readable_end(&request.range).await);
+                    if let Some(survey) = self.survey(&request.range, read.survey_depth).await {
+                        return survey;
+                    }
+                    self.query(request).await
                 } else {
                     let own = self.wait_for_match(&request).await;
                     self.query_members_if_gone(own, request).await
@@ -217,16 +220,20 @@ impl ConsumerHistoryReader {
     }
 
     /// Serves a long scan from the subject index, if it permits that. `None` if it has to be read, which also reports any failure.
-    async fn survey(&self, read: &ConsumerReadRequest) -> Option<ConsumerReadResult> {
-        let depth = read.survey_depth.filter(|_| read.selection.tags.is_none())?;
-        let to = read.to?.min(*self.reader.index().indexed().borrow());
+    async fn survey(
+        &self,
+        range: &SubjectFilteredLogRange,
+        depth: Option<NonZeroU32>,
+    ) -> Option<ConsumerReadResult> {
+        let depth = depth.filter(|_| range.selection.tags.is_none())?;
+        let to = range.to.min(*self.reader.index().indexed().borrow());
         // The index cannot tell tombstones from other operations. A later erasure cancels the read.
-        if to.since(read.from) < SURVEYED_OPERATIONS_MIN || *self.erasures().borrow() >= read.from {
+        if to.since(range.from) < SURVEYED_OPERATIONS_MIN || *self.erasures().borrow() >= range.from {
             return None;
         }
-        let subjects = read.selection.subjects.clone();
-        let filter = filter_of(&read.selection).ok()?;
-        let surveying = self.reader.survey(filter, read.from, to, move |subject| {
+        let subjects = range.selection.subjects.clone();
+        let filter = filter_of(&range.selection).ok()?;
+        let surveying = self.reader.survey(filter, range.from, to, move |subject| {
             subjects.matches(subject).then(|| group_of(subject, depth))
         });
         let (groups, through) = surveying.await.ok()?;
@@ -246,25 +253,23 @@ impl ConsumerHistoryReader {
         Ok(ConsumerReadResult::Operations { operations, through })
     }
 
+    /// Returns the index up to which a range may be read.
+    ///
     /// On a full disk, the end of the range may arrive only after consumers have finished its start, so that it can expire.
     /// A replicator that only lags waits for the whole range, whose end may erase or expire its start.
-    async fn read_committed_part(
-        &self,
-        mut request: FilteredLogReadRequest,
-    ) -> Result<FilteredLogReadResponse, LogQueryError> {
-        let last = request.range.to;
+    async fn wait_for_readable_end(&self, range: &SubjectFilteredLogRange) -> OperationIndex {
+        let last = range.to;
         let mut interval = FULL_DISK_CHECK_INTERVAL;
         while timeout(interval, self.wait_for_commit(last)).await.is_err() {
             let commit = *self.commits().borrow();
-            if commit >= request.range.from && self.handle.status().disk_full {
+            if commit >= range.from && self.handle.status().disk_full {
                 if self.search_erasure(commit + 1, last).await == MissedErasure::RuledOut {
-                    request.limit_to(commit);
-                    break;
+                    return commit;
                 }
                 interval = ERASURE_CHECK_INTERVAL;
             }
         }
-        self.query(request).await
+        last
     }
 
     /// Whether an `$erase` may be among these committed operations, which have not arrived here. Other members can rule that out.

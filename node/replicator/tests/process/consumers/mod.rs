@@ -167,6 +167,43 @@ async fn new_leader_leases_nothing_while_its_replicator_may_lack_an_erasure() {
 }
 
 #[test_support::test]
+async fn a_survey_waits_for_the_end_of_its_range_which_may_expire_the_start() {
+    let mut leader = ConsumerLeaderFixture::start(&[]).await;
+    for _ in 0..10 {
+        leader.commit(&["jobs/1"; 1_000]).await;
+    }
+    leader.begin().await;
+    // The first pull of an epoch would wait for erasures.
+    leader.declare("other", &["other/"], FIRST).await.unwrap();
+    assert_eq!(leader.pending("other").await, 0);
+    assert_eq!(leases(leader.call(pull("other", 0)).await), []);
+
+    // Only the node has the last operation.
+    let envelope = EncodedSubjectAndHeaders::new("b", []).unwrap();
+    leader.log.submit(&envelope, &["x".into()]);
+    let settings = v1::ConsumerSettings {
+        start: Some(v1::ConsumerStart {
+            at: Some(At::Index(1)),
+        }),
+        group_depth: Some(1),
+        ..Default::default()
+    };
+    let declaration = v1::DeclareConsumerRequest {
+        name: "jobs".into(),
+        settings: Some(settings),
+        ..Default::default()
+    };
+    leader.call(Request::Declare(declaration)).await.unwrap();
+    assert_eq!(leases(leader.call(pull("jobs", 1_000)).await), []);
+
+    leader.node.feed(&leader.log.0[10_000..]).await;
+    assert_eq!(
+        leases(leader.call(pull("jobs", 20_000)).await)[0].subject,
+        "jobs/1"
+    );
+}
+
+#[test_support::test]
 async fn new_leader_with_a_full_disk_leases_only_if_no_other_member_has_an_erasure() {
     let volume = TestVolume::mount(64);
     let directory = tempfile::tempdir_in(volume.path()).unwrap();
@@ -219,7 +256,7 @@ async fn new_leader_with_a_full_disk_leases_only_if_no_other_member_has_an_erasu
         operations: vec![erasure.encode_to_vec().into()],
         ..Default::default()
     });
-    for outcome in [Some(found), None] {
+    for outcome in [Some(found.clone()), None] {
         leader.peers = MockPeerHistory::FixedOutcome(outcome);
         let pulled = leader.call(pull("a", 20_000)).await;
         assert_rejected(pulled, Code::ResourceExhausted, reason::BACKPRESSURE);
@@ -227,6 +264,10 @@ async fn new_leader_with_a_full_disk_leases_only_if_no_other_member_has_an_erasu
     // The other disks are full too.
     leader.peers = MockPeerHistory::FixedOutcome(Some(Outcome::FirstIndex(0)));
     assert_eq!(leader.consume("a", 1).await, [1]);
+    // A member that has the erasure returns.
+    leader.peers = MockPeerHistory::FixedOutcome(Some(found));
+    let pulled = leader.call(pull("a", 20_000)).await;
+    assert_rejected(pulled, Code::ResourceExhausted, reason::BACKPRESSURE);
 }
 
 #[test_support::test]

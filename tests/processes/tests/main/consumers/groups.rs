@@ -108,7 +108,7 @@ async fn a_new_consumer_finds_the_groups_behind_a_long_backlog() {
     let lease = jobs.lease("leases=1").await;
     assert_eq!(lease["operations"][0]["index"], late);
     let acme = json!({"group": "jobs/acme/", "priority": 0, "pending": JOBS, "oldest_pending_index": 1, "leased": 1, "wait": "limit"});
-    jobs.wait_for_groups("", json!({"groups": [acme], "more": false}))
+    jobs.wait_for_groups("limit=1", json!({"groups": [acme], "more": true}))
         .await;
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct ConsumerReadState {
     consumer: Arc<str>,
     generation: ConsumerGeneration,
     scan: Option<ConsumerReadRequest>,
-    /// The operations up to here have to be read, because their survey has failed.
+    /// The operations up to here have to be read, because their survey had no groups, or too many.
     unsurveyed_through: OperationIndex,
     /// An inactive consumer does not scan before this time.
     idle_until: MonotonicTime,
