@@ -519,7 +519,7 @@ impl ConsumerCoreWithOracle {
             }
             (ConsumerReadResult::Due { .. }, _) => world.coverage.count(CoveragePoint::DueCounted),
             (ConsumerReadResult::Survey { groups: Some(_), .. }, _) => {
-                world.coverage.count(CoveragePoint::GroupsSurveyed)
+                world.coverage.count(CoveragePoint::GroupsSurveyed);
             }
             (
                 ConsumerReadResult::Survey { groups: None, .. }

@@ -183,8 +183,8 @@ struct ConsumerSimRun {
     pace: SimConsumerCallRate,
     drops_history: bool,
     has_tags: bool,
-    /// Half of the scans that may be surveys are.
-    has_surveys: bool,
+    /// The probability that a scan is a survey if it may be. `None` in runs without surveys.
+    survey_probability: Option<f64>,
     /// The process was asked to stop.
     is_stopping: bool,
     now: MonotonicTime,
@@ -223,7 +223,7 @@ impl ConsumerSimRun {
             pace: SimConsumerCallRate::FAST,
             drops_history: world.clients.goes_wrong(3),
             has_tags: false,
-            has_surveys: seed % 4 >= 2,
+            survey_probability: (seed % 4 >= 2).then_some(0.5),
             is_stopping: false,
             world,
             now: MonotonicTime(0),
@@ -662,8 +662,8 @@ impl ConsumerSimRun {
             through = OperationIndex(self.world.clients.random.random_range(read.from.0..=through.0));
         }
         if let Some(depth) = read.survey_depth
-            && self.has_surveys
-            && self.world.clients.random.random_bool(0.5)
+            && let Some(probability) = self.survey_probability
+            && self.world.clients.random.random_bool(probability)
         {
             let is_abandoned = self.world.clients.goes_wrong(8);
             let groups = (!is_abandoned).then(|| self.world.log.survey(read, depth, through));
