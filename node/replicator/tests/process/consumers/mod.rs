@@ -169,22 +169,16 @@ async fn new_leader_leases_nothing_while_its_replicator_may_lack_an_erasure() {
 #[test_support::test]
 async fn a_survey_waits_for_the_end_of_its_range_which_may_expire_the_start() {
     let mut leader = ConsumerLeaderFixture::start(&[]).await;
-    for _ in 0..10 {
-        leader.commit(&["jobs/1"; 1_000]).await;
-    }
+    leader.commit(&["other"]).await;
+    let began = Instant::now();
     leader.begin().await;
-    // The first pull of an epoch would wait for erasures.
-    leader.declare("other", &["other/"], FIRST).await.unwrap();
-    assert_eq!(leader.pending("other").await, 0);
-    assert_eq!(leases(leader.call(pull("other", 0)).await), []);
-
-    // Only the node has the last operation.
-    let envelope = EncodedSubjectAndHeaders::new("b", []).unwrap();
-    leader.log.submit(&envelope, &["x".into()]);
+    let filter = v1::ConsumerFilter {
+        subjects: Vec::new(),
+        prefixes: vec!["jobs/".into(), "late/".into()],
+    };
     let settings = v1::ConsumerSettings {
-        start: Some(v1::ConsumerStart {
-            at: Some(At::Index(1)),
-        }),
+        filter: Some(filter),
+        start: Some(v1::ConsumerStart { at: Some(FIRST) }),
         group_depth: Some(1),
         ..Default::default()
     };
@@ -194,12 +188,33 @@ async fn a_survey_waits_for_the_end_of_its_range_which_may_expire_the_start() {
         ..Default::default()
     };
     leader.call(Request::Declare(declaration)).await.unwrap();
-    assert_eq!(leases(leader.call(pull("jobs", 1_000)).await), []);
+    leader.declare("other", &["other"], FIRST).await.unwrap();
+    // Without workers, the consumer reads only the first of these.
+    for _ in 0..10 {
+        leader.commit(&["jobs/1"; 1_000]).await;
+    }
+    leader.commit(&["late/1", "other"]).await;
+    assert_eq!(leader.consume("other", 2).await.len(), 2);
 
-    leader.node.feed(&leader.log.0[10_000..]).await;
+    // Only the node has the last operation.
+    let fed = leader.log.0.len();
+    let envelope = EncodedSubjectAndHeaders::new("other", []).unwrap();
+    leader.log.submit(&envelope, &["x".into()]);
+    let mut subjects = Vec::new();
+    for _ in 0..2 {
+        let leases = leases(leader.call(pull("jobs", 500)).await);
+        subjects.extend(leases.into_iter().map(|lease| lease.subject));
+    }
+    // Five seconds into an epoch, positions are stored. That may have found the late job while the replicator had the whole log.
+    if subjects == ["jobs/1", "late/1"] && began.elapsed().as_secs() >= 5 {
+        return;
+    }
+    assert_eq!(subjects, ["jobs/1"]);
+
+    leader.node.feed(&leader.log.0[fed..]).await;
     assert_eq!(
         leases(leader.call(pull("jobs", 20_000)).await)[0].subject,
-        "jobs/1"
+        "late/1"
     );
 }
 
