@@ -88,7 +88,7 @@ impl From<LogReadError> for LogQueryError {
     }
 }
 
-/// What the other members know of an `$erase` among operations that have not arrived here.
+/// The result of asking the other members for an `$erase` among operations that have not arrived here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MissedErasure {
     RuledOut,
