@@ -168,6 +168,16 @@ async fn new_leader_leases_nothing_while_its_replicator_may_lack_an_erasure() {
 
 #[test_support::test]
 async fn a_survey_waits_for_the_end_of_its_range_which_may_expire_the_start() {
+    for _ in 0..3 {
+        if check_survey_of_lagging_replicator().await.is_some() {
+            return;
+        }
+    }
+    panic!("no attempt was quick enough to show whether a survey waits");
+}
+
+/// Returns `None` if the attempt was too slow to prove anything.
+async fn check_survey_of_lagging_replicator() -> Option<()> {
     let mut leader = ConsumerLeaderFixture::start(&[]).await;
     leader.commit(&["other"]).await;
     let began = Instant::now();
@@ -207,7 +217,7 @@ async fn a_survey_waits_for_the_end_of_its_range_which_may_expire_the_start() {
     }
     // Five seconds into an epoch, positions are stored. That may have found the late job while the replicator had the whole log.
     if subjects == ["jobs/1", "late/1"] && began.elapsed().as_secs() >= 5 {
-        return;
+        return None;
     }
     assert_eq!(subjects, ["jobs/1"]);
 
@@ -216,6 +226,7 @@ async fn a_survey_waits_for_the_end_of_its_range_which_may_expire_the_start() {
         leases(leader.call(pull("jobs", 20_000)).await)[0].subject,
         "late/1"
     );
+    Some(())
 }
 
 #[test_support::test]
