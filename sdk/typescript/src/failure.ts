@@ -42,6 +42,8 @@ const FINAL_REASONS = ["DISK_FULL", "FEATURE_UNAVAILABLE", "SEQUENCE_REUSED", "S
 const UNSENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 /** A proxy gives no reason. */
 const DENIALS: Record<number, string> = { 401: "UNAUTHENTICATED", 403: "FORBIDDEN" };
+/** A node rejects such a request without a problem document. */
+const HEAD_TOO_LONG = { reason: "INVALID_REQUEST", detail: "the URL and headers are too long: use fewer subjects, prefixes or tags, or a shorter token" };
 /** These are results of OpenSSL's verification of the server's certificate, and of the check of its name. */
 const UNKNOWN_CA_CODES = /^(UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|CERT_(SIGNATURE_FAILURE|UNTRUSTED))|SELF_SIGNED_CERT/;
 const WRONG_NAME_CODES = /^(ERR_TLS_CERT_ALTNAME_INVALID|HOSTNAME_MISMATCH)$/;
@@ -61,7 +63,8 @@ export function refusal(address: string, status: number, body: string): Failure 
   try {
     problem = { ...(JSON.parse(body) as object) };
   } catch {
-    // A proxy has answered.
+    // Any other status is that of a proxy.
+    if (status === 414 || status === 431) problem = { ...HEAD_TOO_LONG };
   }
   return Object.assign(toRefusal(address, status, problem), { status });
 }

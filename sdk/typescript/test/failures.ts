@@ -176,3 +176,9 @@ await test("dropped operations end a read at once if all nodes say so, and else 
     await assert.rejects(client.follow({})[Symbol.asyncIterator]().next(), { reason: "OUT_OF_RANGE", message });
   }
 });
+
+await test("a filter that is too long for a URL is refused with its cause", PATIENCE, async (t) => {
+  const server = createServer((_, response) => void response.writeHead(431).end());
+  const client = new Client(await listen(t, server), { logger });
+  await assert.rejects(client.follow({}).next(), { reason: "INVALID_REQUEST", message: /use fewer subjects, prefixes or tags/ });
+});

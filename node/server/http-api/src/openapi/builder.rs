@@ -87,6 +87,7 @@ impl OpenApiBuilder {
         };
         *builder.json() = operation;
         builder.problems(problems::OF_EVERY_REQUEST);
+        builder.without_document(&problems::HEAD_TOO_LONG);
         if route.body_max > 0 {
             builder.problems(problems::OF_EVERY_BODY);
         }
@@ -230,6 +231,12 @@ impl OpenApiOperationBuilder<'_> {
             let reference = self.api.problem(problem);
             self.set(&["responses", &problem.status.to_string()], reference);
         }
+    }
+
+    fn without_document(&mut self, problem: &OpenApiErrorResponse) {
+        let response = json!({"description": problem.description});
+        let reference = self.api.component("responses", problem.name, response);
+        self.set(&["responses", &problem.status.to_string()], reference);
     }
 
     fn set(&mut self, path: &[&str], value: impl Into<Value>) -> &mut Self {

@@ -80,6 +80,12 @@ const BUSY: OpenApiErrorResponse = problem(
     "Busy",
     "The node has too many requests or connections. Nothing was appended.",
 );
+/// The HTTP library responds by itself, so there is no problem document.
+pub(super) const HEAD_TOO_LONG: OpenApiErrorResponse = problem(
+    431,
+    "HeadTooLong",
+    "The URL and headers exceed 32 KiB, or 16 KiB in HTTP/2: use fewer subjects, prefixes or tags. There is no body.",
+);
 pub(super) const UNAVAILABLE: OpenApiErrorResponse = problem(
     503,
     "Unavailable",

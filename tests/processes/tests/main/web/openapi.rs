@@ -121,6 +121,18 @@ fn spell_out(document: &mut Value) {
 }
 
 #[test_support::test]
+async fn the_document_has_the_status_for_a_valid_filter_that_is_too_long_for_a_url() {
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let alternative = vec!["t".repeat(128); 8].join(",");
+    let query = vec![format!("tags={alternative}"); 64].join("&");
+    let refusal = http::get(cluster.port(1), &format!("/v1/operations?{query}")).await;
+    assert_eq!(refusal.unwrap().status, 431);
+    let served = http::get(cluster.port(1), "/openapi.json").await.unwrap();
+    let document: Value = serde_json::from_str(&served.body).unwrap();
+    assert!(document["paths"]["/v1/operations"]["get"]["responses"]["431"].is_object());
+}
+
+#[test_support::test]
 async fn schemathesis_finds_no_departure_from_the_document() {
     let schemathesis = requirements::binary("schemathesis");
     let (seed, _) = seed::announce("web::openapi::schemathesis_finds_no_departure_from_the_document");
@@ -145,6 +157,8 @@ async fn schemathesis_finds_no_departure_from_the_document() {
         &seed.to_string(),
         "--max-examples",
         EXAMPLES,
+        // Shrinking a large request takes longer than the test may, which would hide the failure.
+        "--no-shrink",
     ];
     run_in(directory.path(), &schemathesis, &arguments).await;
     assert!(!log(&cluster).await.is_empty(), "no request was valid");

@@ -34,7 +34,8 @@ final class Failure extends RaftlogException {
           "reason",
           "INVALID_REQUEST",
           "detail",
-          "the URL and headers are too long: use fewer subjects and prefixes, or a shorter token");
+          "the URL and headers are too long: use fewer subjects, prefixes or tags, or a shorter"
+              + " token");
 
   /** A wrong header of a proxy must not stop a worker for days. */
   private static final Duration RETRY_AFTER_MAX = Duration.ofMinutes(5);
