@@ -1,4 +1,5 @@
-//! The end of a process: one line on stderr, and an exit code that scripts can rely on.
+//! The end of a process: one line on stderr, and an exit code that scripts can rely on. In a pod, that line also goes to the
+//! [termination log](termination), so it must quote no operation.
 
 use std::process::ExitCode;
 
@@ -6,6 +7,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use raftlog_tls::secrets::{HIDDEN, redacted_value};
 
 use crate::systemd::{JournalPriority, print_to_stderr};
+use crate::termination;
 
 /// The process failed.
 pub const FAILED: u8 = 1;
@@ -26,7 +28,9 @@ pub fn usage(binary: &str, message: &str) -> ExitCode {
 
 fn print_error(binary: &str, message: &str) {
     let line = raftlog_text::escape_unicode_controls(message).replace('\n', " ");
-    print_to_stderr(JournalPriority::Error, &format!("{binary}: {line}"));
+    let line = format!("{binary}: {line}");
+    print_to_stderr(JournalPriority::Error, &line);
+    termination::report(&line);
 }
 
 /// Ends a process whose command line clap did not accept: help and version go to stdout with success, errors to stderr as one line with

@@ -9,5 +9,6 @@ pub mod memory;
 pub mod quantity;
 pub mod signals;
 pub mod systemd;
+pub mod termination;
 pub mod volume;
 pub mod workers;

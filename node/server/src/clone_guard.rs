@@ -5,12 +5,12 @@
 //! copy once their member was seen running at its listed address.
 
 use std::fs;
-use std::io::Write as _;
 
 use anyhow::{anyhow, bail};
 use raftlog_core::NodeCoreStatus;
 use raftlog_model::member::RaftMember;
 use raftlog_net::home::NamespacedRaftClusterName;
+use raftlog_process::termination;
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{
     DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileSystemDiskBackend,
@@ -24,8 +24,6 @@ use crate::peers::reach;
 const HOSTS: &str = "/etc/hosts";
 /// The beginning of that file in a pod.
 const KUBELET_HOSTS_HEADER: &str = "# Kubernetes-managed hosts file";
-/// Kubernetes puts the content of this file into the status of the pod, where the operator reads it.
-const TERMINATION_LOG: &str = "/dev/termination-log";
 
 /// Fails if the node must not run. `opened` is its status before it has handled any input.
 pub(crate) async fn reject_cloned_data(
@@ -101,9 +99,7 @@ fn reject_outside_home(
          docs/operating/copies.md"
     );
     let report = serde_json::json!({NamespacedRaftClusterName::COPY_OF: original.to_string(), "error": error.to_string()});
-    // The file exists only in a pod.
-    let file = fs::OpenOptions::new().write(true).open(TERMINATION_LOG);
-    let _ = file.and_then(|mut file| write!(file, "{report}"));
+    termination::report(&report.to_string());
     Err(error)
 }
 

@@ -213,7 +213,7 @@ pub(super) fn container(
         "resources": resources,
         "volumeMounts": mounts,
         "securityContext": container_security(),
-        // The operator reports the last line.
+        // The operator reports the last line. A restore prints no operation.
         "terminationMessagePolicy": "FallbackToLogsOnError",
     }))
 }

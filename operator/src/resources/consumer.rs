@@ -197,7 +197,6 @@ fn pod(consumer: &RaftConsumer, connection: &WorkerTransport, image: &str) -> Va
             "readinessProbe": probe("/readyz", 3, 3),
             "resources": consumer.spec.resources.or_request(requests::OTHERS),
             "securityContext": container_security(),
-            "terminationMessagePolicy": "FallbackToLogsOnError",
         }],
     });
     let spec = &consumer.spec;

@@ -164,11 +164,10 @@ fn pod(cluster: &RaftCluster, images: &ClusterImages, kept: PinnedPodSettings) -
     volumes.extend(executor::files(&spec.replicator).map(|(volume, _)| volume));
     let mut grace = grace_seconds(&spec.raft);
     if let Some(machine) = &spec.replicator.executor().state_machine {
-        containers.push(state_machine::container(
-            cluster,
-            machine,
-            &machine.resources.or_request(or_none(requests::OTHERS)),
-        ));
+        let resources = machine.resources.or_request(or_none(requests::OTHERS));
+        let mut container = state_machine::container(cluster, machine, &resources);
+        keep_released_message_policy(&mut container, kept);
+        containers.push(container);
         volumes.push(state_machine::volume());
         grace = state_machine_grace_seconds(&spec.raft);
     }
@@ -277,7 +276,7 @@ fn node(
         "livenessProbe": probe("/livez", NODE_HTTP_PORT, 10, 6),
         "readinessProbe": probe("/readyz", NODE_HTTP_PORT, 2, 1),
     });
-    set_arguments(&mut container, cluster, Vec::new());
+    set_arguments(&mut container, cluster, Vec::new(), kept);
     container
 }
 
@@ -290,21 +289,28 @@ fn end_of_retain_all(cluster: &RaftCluster, kept: PinnedPodSettings, name: &str)
 }
 
 /// Gives a node or replicator its flags. A version that is too old for one of them does not start, while it would ignore a variable.
-fn set_arguments(container: &mut Value, cluster: &RaftCluster, mut flags: Vec<String>) {
+fn set_arguments(
+    container: &mut Value,
+    cluster: &RaftCluster,
+    mut flags: Vec<String>,
+    kept: PinnedPodSettings,
+) {
     if cluster.spec.replicator.retention.retains_all() {
         flags.push("--retain-all".into());
     }
     if !flags.is_empty() {
-        // Pods without flags stay as earlier versions created them.
-        report_last_lines(container);
+        keep_released_message_policy(container, kept);
     }
     flags.insert(0, "--id-from-hostname".into());
     container["args"] = json!(flags);
 }
 
-/// Lets the operator see why a container has rejected its settings.
-fn report_last_lines(container: &mut Value) {
-    container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
+/// The operator of 0.5.0 lets Kubernetes copy the last output of some containers into the pod's status, although that may quote operations.
+/// Its template stays as it is, because a change would restart the pods, and servers of 0.5.0 write no termination log.
+fn keep_released_message_policy(container: &mut Value, kept: PinnedPodSettings) {
+    if kept.replicator == ReplicatorDefaults::Released {
+        container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
+    }
 }
 
 fn replicator(
@@ -354,12 +360,12 @@ fn replicator(
         "livenessProbe": probe("/livez", REPLICATOR_HTTP_PORT, 10, 6),
         "readinessProbe": probe("/readyz", REPLICATOR_HTTP_PORT, 2, 2),
     });
-    set_arguments(&mut container, cluster, executor::arguments(&spec.replicator));
-    // A replicator may refuse a cap, or to start without an executor, and the operator reports why.
-    let may_refuse = spec.replicator.retention.has_cap() || spec.replicator.executor.is_none();
-    if may_refuse && kept.replicator == ReplicatorDefaults::Current {
-        report_last_lines(&mut container);
-    }
+    set_arguments(
+        &mut container,
+        cluster,
+        executor::arguments(&spec.replicator),
+        kept,
+    );
     container
 }
 
@@ -479,13 +485,26 @@ mod tests {
     }
 
     #[test]
+    fn only_the_template_of_the_last_release_copies_output_into_the_status() {
+        for (spec, released) in [
+            ("replicas: 3", 0),
+            ("replicator: {retention: {all: true}}", 2),
+            ("replicator: {executor: {stateMachine: {image: kv}}}", 1),
+        ] {
+            let cluster = cluster(spec);
+            let count = |template: Value| template.to_string().matches("FallbackToLogsOnError").count();
+            assert_eq!(count(template(&cluster, &images())), 0, "{spec}");
+            assert_eq!(count(first_template(&cluster, &images())), released, "{spec}");
+        }
+    }
+
+    #[test]
     fn nodes_and_replicators_get_retain_all_as_a_flag() {
         let of = |spec: &str| template(&cluster(spec), &images());
         let all = of("replicator: {retention: {all: true}}\narchive: {url: 's3://backups'}");
         for name in ["node", "replicator"] {
             let container = container(&all, name);
             assert_eq!(container["args"], json!(["--id-from-hostname", "--retain-all"]));
-            assert_eq!(container["terminationMessagePolicy"], "FallbackToLogsOnError");
         }
         for (spec, expected) in [
             ("replicas: 3", None),

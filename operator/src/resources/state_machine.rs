@@ -88,8 +88,6 @@ pub(super) fn container(
         "lifecycle",
         json!({"preStop": {"sleep": {"seconds": state_machine_lingers_seconds(&spec.raft)}}}),
     );
-    // The operator reports the last log lines of a crashed container.
-    put("terminationMessagePolicy", json!("FallbackToLogsOnError"));
     for (key, list) in [("command", &machine.command), ("args", &machine.args)] {
         if !list.is_empty() {
             put(key, json!(list));
@@ -166,7 +164,6 @@ mod tests {
             ("/startupProbe/failureThreshold", json!(30)),
             ("/securityContext/readOnlyRootFilesystem", json!(true)),
             ("/securityContext/allowPrivilegeEscalation", json!(false)),
-            ("/terminationMessagePolicy", json!("FallbackToLogsOnError")),
             ("/volumeMounts/0/subPath", json!("state-machine")),
             ("/volumeMounts/0/mountPath", json!("/var/lib/state-machine")),
             ("/volumeMounts/1/mountPath", json!("/run/raftlog")),

@@ -21,7 +21,7 @@ use crate::{
         common::{CommandContext, EndpointOrigin},
         saved_clusters,
     },
-    terminal::failure::CliError,
+    terminal::failure::{CliError, ErrorDestination},
 };
 
 /// The properties of the port-forwards that `kubectl raft` gives as `--endpoints`.
@@ -36,6 +36,8 @@ pub(crate) fn main(
     arguments: impl Iterator<Item = OsString>,
     forwarded: Option<PortForwardOptions>,
 ) -> ExitCode {
+    let arguments: Vec<OsString> = arguments.collect();
+    let destination = ErrorDestination::of(arguments.get(1));
     let parsed = RaftctlArgs::command()
         .try_get_matches_from(arguments)
         .and_then(|matches| {
@@ -51,7 +53,7 @@ pub(crate) fn main(
         });
     let (RaftctlArgs { common, command }, chosen) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) if error.use_stderr() => return usage::report(&error),
+        Err(error) if error.use_stderr() => return usage::report(&error, destination),
         Err(help) => {
             // `--help` and `--version`; a closed stdout is not an error.
             let _ = help.print();
@@ -84,7 +86,7 @@ pub(crate) fn main(
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
+        Err(failure) => failure.report(destination),
     }
 }
 

@@ -13,7 +13,7 @@ use raftlog_tls::secrets::redacted_value;
 
 use crate::{
     commands::RaftctlArgs,
-    terminal::failure::{CliError, USAGE},
+    terminal::failure::{CliError, ErrorDestination, USAGE},
 };
 
 /// Words that users mistake for commands, and the command to suggest. Names of subcommands are found without being listed.
@@ -100,13 +100,13 @@ const DANGEROUS_FLAGS: [&str; 9] = [
 ];
 
 /// Reports an error of clap. Prints the help if no command was given.
-pub(crate) fn report(error: &clap::Error) -> ExitCode {
+pub(crate) fn report(error: &clap::Error, destination: ErrorDestination) -> ExitCode {
     if let Some(help) = missing_help(error) {
         // A closed stdout is not an error.
         let _ = write!(anstream::stdout(), "{}", help.ansi());
         return ExitCode::from(USAGE);
     }
-    CliError::usage(describe(error)).report()
+    CliError::usage(describe(error)).report(destination)
 }
 
 /// The help of `raftctl`, or of a group such as `raftctl member`, if the error is that no command follows.

@@ -1,9 +1,10 @@
 //! Errors of commands: an exit code for scripts, and a message of one line.
 
-use std::{fmt::Display, io, process::ExitCode};
+use std::{ffi::OsString, fmt::Display, io, process::ExitCode};
 
 use raftlog_client::Error;
 use raftlog_process::systemd::{JournalPriority, print_to_stderr};
+use raftlog_process::termination;
 use raftlog_proto::reason;
 
 /// Failed, unhealthy, or replicas differ.
@@ -78,16 +79,38 @@ impl CliError {
         }
     }
 
-    /// Prints the message to stderr and returns the exit code.
-    pub(crate) fn report(&self) -> ExitCode {
+    /// Prints the message and returns the exit code.
+    pub(crate) fn report(&self, destination: ErrorDestination) -> ExitCode {
         match self {
             Self::OutputClosed => ExitCode::SUCCESS,
             Self::Exit { code, message } => {
                 let line = message.replace(['\n', '\r'], " ");
-                let line = raftlog_text::escape_unicode_controls(&line);
-                print_to_stderr(JournalPriority::Error, &format!("raftctl: {line}"));
+                let line = format!("raftctl: {}", raftlog_text::escape_unicode_controls(&line));
+                print_to_stderr(JournalPriority::Error, &line);
+                if destination == ErrorDestination::StderrAndTerminationLog {
+                    termination::report(&line);
+                }
                 ExitCode::from(*code)
             }
+        }
+    }
+}
+
+/// Where the error goes with which a command ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorDestination {
+    Stderr,
+    StderrAndTerminationLog,
+}
+
+impl ErrorDestination {
+    /// The operator reports why `deliver` has ended. The errors of other commands may quote operations, and `kubectl exec` runs them in
+    /// the container of a server.
+    pub(crate) fn of(first_argument: Option<&OsString>) -> Self {
+        if first_argument.is_some_and(|word| word == "deliver") {
+            Self::StderrAndTerminationLog
+        } else {
+            Self::Stderr
         }
     }
 }

@@ -65,18 +65,19 @@ fn field_hint(container: &str, error: &str) -> &'static str {
     }
 }
 
-/// Why a container has crashed: a lack of memory, or else its last line, if Kubernetes keeps it.
+/// Why a container has crashed: a lack of memory, or else the last line of its termination message.
 pub(in crate::controller) fn cause_of_end(container: &str, end: &ContainerStateTerminated) -> Option<String> {
     oom_message(container, end).or_else(|| {
-        let lines = end.message.as_deref()?.lines();
-        let last = lines.map(str::trim).rfind(|line| !line.is_empty())?;
-        // These containers log the errors of executors and handlers, which may quote operations. Only an exit of their own accord ends
-        // their output with an error of their own.
+        let lines = end.message.as_deref().unwrap_or_default().lines();
+        let last = lines.map(str::trim).rfind(|line| !line.is_empty());
+        // These containers log the errors of executors and handlers, which may quote operations. In a pod of 0.5.0, the message is their
+        // last output, which ends with an error of their own only if they exit of their own accord.
         let logs_operations = ["node", "replicator", "deliver"].contains(&container);
-        if logs_operations && ![FAILED, USAGE].map(i32::from).contains(&end.exit_code) {
+        let has_own_error = last.is_some() && [FAILED, USAGE].map(i32::from).contains(&end.exit_code);
+        if logs_operations && !has_own_error {
             return Some(format!("ended with exit code {}: see its log", end.exit_code));
         }
-        Some(last.to_owned())
+        last.map(str::to_owned)
     })
 }
 
@@ -98,7 +99,10 @@ mod tests {
                 json!({"exitCode": 137, "message": "operation 7 fails: a secret"}),
                 "container replicator: ended with exit code 137: see its log",
             ),
-            (json!({"exitCode": 2}), "container replicator: back-off 10s"),
+            (
+                json!({"exitCode": 101}),
+                "container replicator: ended with exit code 101: see its log",
+            ),
             (
                 json!({"exitCode": 2, "message": "starts\nunexpected argument '--http-ca'\n"}),
                 "container replicator: unexpected argument '--http-ca'",

@@ -97,7 +97,7 @@ fn describe(status: &ContainerStatus, end: &ContainerStateTerminated, node: Opti
         1 => ", restarted once".to_owned(),
         count => format!(", restarted {count} times"),
     };
-    // Its output may quote an operation, unless there has never been one.
+    // Its termination message may quote an operation, unless there has never been one.
     let has_no_operations = node.is_some_and(|node| node.ready && node.commit_index == 0);
     match end
         .message
@@ -110,7 +110,7 @@ fn describe(status: &ContainerStatus, end: &ContainerStateTerminated, node: Opti
     }
 }
 
-/// The end of its output.
+/// The end of its termination message.
 fn output_tail(text: &str) -> String {
     const CHARACTERS_MAX: usize = 160;
     let words: Vec<&str> = text.split_whitespace().collect();

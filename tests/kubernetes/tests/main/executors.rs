@@ -63,12 +63,11 @@ pub(crate) fn a_hanging_endpoint_keeps_pods_in_their_service(images: &ImagesUnde
 
 pub(crate) fn a_crashing_state_machine_is_reported_and_repaired_by_the_spec(images: &ImagesUnderTest) {
     let installed = OperatorInstallation::new("crashes", images);
-    // The container prints the reason, and exits with 2.
+    // The container writes the reason to its termination log, and exits with 2.
     let broken = json!({"image": images.node, "command": ["/raft-node", "--no-such-flag"]});
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec(&json!({ "stateMachine": broken })));
     cluster.until("Available", true);
     let toolbox = ToolboxPod::new(&installed, None);
-    // The last output comes from the kubelet, which cannot always read it. It is reported after one of the next exits.
     eventually("the exit code in the condition", || {
         let failing = cluster.condition("ExecutorFailing")?;
         let told = failing.is_true

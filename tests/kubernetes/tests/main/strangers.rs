@@ -79,7 +79,7 @@ pub(crate) fn a_foreign_pod_finds_every_door_closed(images: &ImagesUnderTest) {
     assert!(findings.is_empty(), "{}", findings.join("\n"));
     assert_eq!(state(&cluster, &consumer), before);
 
-    // The operator copies no error into objects. Only the kubelet does: the status of a pod has the last log lines of a crashed container.
+    // The operator copies no error into objects.
     let objects = installed.kubectl(&["get", "raft,raftconsumer,events,configmaps", "--output=json"]);
     let quotes: Vec<&str> = objects
         .lines()

@@ -406,3 +406,33 @@ async fn assert_rejected(directories: &[PathBuf]) {
         }
     }
 }
+
+#[test_support::test]
+async fn programs_that_run_as_containers_write_their_error_to_the_termination_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = directory.path().join("termination-log");
+    let environment = [("RAFTLOG_TERMINATION_LOG", log.to_str().unwrap())];
+    let table: &[(&str, &[&str], bool)] = &[
+        ("raft-node", &["--id", "0"], true),
+        ("raft-replicator", &["--unheard-of"], true),
+        ("raftctl", &["deliver", "mailer", "--unheard-of"], true),
+        // The errors of other commands may quote events, and `kubectl exec` runs them in the container of a server.
+        ("raftctl", &["submit", "--unheard-of"], false),
+    ];
+    for &(program, arguments, is_written) in table {
+        std::fs::write(&log, "").unwrap();
+        let finished = process::run_with(binaries::path(program), arguments, &environment, b"").await;
+        let written = std::fs::read_to_string(&log).unwrap();
+        finished.expect(2, &[&written]);
+        assert_eq!(
+            written.starts_with(program),
+            is_written,
+            "{arguments:?}: {written}"
+        );
+    }
+
+    let report = r#"{"copyOf": "shop/events"}"#;
+    std::fs::write(&log, report).unwrap();
+    process::run_with(binaries::path("raft-node"), &["--id", "0"], &environment, b"").await;
+    assert_eq!(std::fs::read_to_string(&log).unwrap(), report);
+}

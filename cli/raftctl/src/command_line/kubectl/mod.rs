@@ -14,7 +14,7 @@ use std::{
 
 use crate::{
     command_line::run::{self, PortForwardOptions},
-    terminal::failure::CliError,
+    terminal::failure::{CliError, ErrorDestination},
 };
 use anyhow::{anyhow, bail};
 use arguments::{KubectlPluginArgs, USAGE};
@@ -37,7 +37,7 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         }
         Err(problem) => Err(CliError::usage(format!("{problem}; see `kubectl raft --help`"))),
     };
-    result.unwrap_or_else(|failure| failure.report())
+    result.unwrap_or_else(|failure| failure.report(ErrorDestination::Stderr))
 }
 
 fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {

@@ -8,6 +8,7 @@ use std::{
 
 use raftlog_core::RetainedHistoryStart;
 use raftlog_process::hostname::{hostname, node_number};
+use raftlog_process::termination;
 use raftlog_storage::{FileSystemDiskBackend, LOCK_FILE, identity::DataDirectoryIdentity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -23,9 +24,6 @@ const RESTORE_FOR: &str = "RAFTCTL_RESTORE_FOR";
 /// A file in the data directory with that value and the [`PodRestoreReport`]. The pod may be replaced before the operator has read
 /// its result.
 const RECEIPT: &str = "restored.json";
-
-/// Kubernetes puts the content of this file into the status of the pod, where the operator reads it.
-const TERMINATION_LOG: &str = "/dev/termination-log";
 
 /// The report of a restore for the operator.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,9 +100,7 @@ fn restored_before(directory: &Path, owner: &str) -> Option<PodRestoreReport> {
 
 /// Writes the termination message.
 pub(super) fn report(result: &Value) {
-    // The file exists only in a pod.
-    let file = fs::OpenOptions::new().write(true).open(TERMINATION_LOG);
-    let _ = file.and_then(|mut file| write!(file, "{result}"));
+    termination::report(&result.to_string());
 }
 
 /// Returns false if the directory belongs to a node. A restore writes the identity last.

@@ -12,7 +12,10 @@ use super::{
     monitor::ArchiverMonitor,
     run::{announce, archive, signals},
 };
-use crate::{settings::common::CommandContext, terminal::failure::CliError};
+use crate::{
+    settings::common::CommandContext,
+    terminal::failure::{CliError, ErrorDestination},
+};
 
 /// Maximum number of open connections for health, status and metrics.
 const CONNECTIONS_MAX: usize = 64;
@@ -49,7 +52,7 @@ pub(super) async fn run(
         match ended {
             Err(CliError::Exit { code, message }) => {
                 monitor.failed(message.clone());
-                let _ = CliError::Exit { code, message }.report();
+                let _ = CliError::Exit { code, message }.report(ErrorDestination::Stderr);
             }
             ended => return ended,
         }
