@@ -31,7 +31,7 @@ pub enum ConsumerReadPurpose {
     RefillAllBacklogs(Arc<str>),
     /// For the `$erase` operations that the consumer has not applied yet.
     Erasures,
-    /// For the tombstones that this erasure by tags has made, whatever the selection of the read is. Only their indexes and subjects count.
+    /// For the tombstones that this erasure by tags or indexes has made, whatever the selection of the read is. Only their indexes and subjects count.
     Tombstones(Arc<ErasureSelection>),
     /// To count the selected operations for the pending count with this number. The result is [`ConsumerReadResult::Count`].
     Count(u64),

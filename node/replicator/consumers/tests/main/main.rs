@@ -7,6 +7,7 @@ mod commands;
 mod cost;
 mod delay;
 mod deployments;
+mod erasure;
 mod expiry;
 mod groups;
 mod handlers;

@@ -87,6 +87,17 @@ impl OperationReader {
         range: RangeInclusive<OperationIndex>,
     ) -> Result<(Vec<LogOperation>, OperationIndex), LogReadError> {
         let last = *range.end();
+        if !erasure.has_filter()
+            && let Some(&index) = erasure.indexes.range(range.start().0..).next()
+            && index <= last.0
+        {
+            let index = OperationIndex(index);
+            let found = match self.log.look_up(index).await {
+                Err(LogReadError::Dropped { .. }) => None,
+                found => found?,
+            };
+            return Ok((found.into_iter().filter(|it| it.is_erased).collect(), index));
+        }
         let Some(mut cursor) = self.read_held(erasure.filter_with_schedules(), range) else {
             return Ok((Vec::new(), last));
         };

@@ -4,8 +4,8 @@
 //! A consumer reads the `$erase` operations itself, and stores the index of the last that it has applied. So the next leader continues
 //! there, and each node can tell when its table has no such errors any more.
 //!
-//! A queue does not know the tags of its operations. So for an erasure by tags, the consumer reads the tombstones among its unfinished
-//! operations, and applies each page of them like an erasure by index.
+//! An error may also quote an operation that its queue has finished. A queue knows neither the indexes of those, nor the tags of any
+//! operation. So for an erasure by tags or indexes, the consumer reads the tombstones, whose subjects name the queues.
 //!
 //! Reads omit expired operations too, so a cutoff that has passed unfinished operations is applied in the same way.
 
@@ -78,10 +78,10 @@ impl<'a> ConsumerErasureHandler<'a> {
     }
 
     pub(crate) fn begin_read(&mut self, context: &mut ConsumerContext) {
-        if let Some(UnresolvedErasures { tagged, next, .. }) = &self.erasures.unresolved {
-            let purpose = ConsumerReadPurpose::Tombstones(Arc::clone(tagged));
+        if let Some(UnresolvedErasures { current, next, .. }) = &self.erasures.unresolved {
+            let purpose = ConsumerReadPurpose::Tombstones(Arc::clone(current));
             self.reads
-                .begin_erasures(purpose, *next..=OperationIndex(tagged.through), context);
+                .begin_erasures(purpose, *next..=OperationIndex(current.through), context);
         } else if !self.erasures.has_applied_all(context) && !self.bulk.has_erasures() {
             let range = self.erasures.applied_through() + 1..=context.last_erasure;
             self.reads
@@ -107,7 +107,11 @@ impl<'a> ConsumerErasureHandler<'a> {
                         .iter()
                         .any(|erasure| may_concern_group(erasure, grouping, name))
                 });
-                self.apply_all(now, erasures, through, context);
+                let (mut to_resolve, others): (Vec<_>, Vec<_>) =
+                    erasures.into_iter().partition(|it| it.tags.is_some());
+                to_resolve.extend(others.iter().filter_map(only_indexes));
+                to_resolve.retain(|it| it.may_select_in(OperationIndex(1), OperationIndex::MAX));
+                self.apply_all(now, to_resolve, others, through, context);
             }
             ConsumerReadResult::Gone { first } => self.mark_applied(first - 1),
             ConsumerReadResult::Count(_)
@@ -118,22 +122,21 @@ impl<'a> ConsumerErasureHandler<'a> {
         }
     }
 
-    /// Applies the erasures up to an index, or begins with the next that has tags.
+    /// Applies the erasures up to an index, or begins with the next whose tombstones have to be read.
     fn apply_all(
         &mut self,
         now: MonotonicTime,
-        mut erasures: Vec<ErasureSelection>,
+        mut to_resolve: Vec<ErasureSelection>,
+        erasures: Vec<ErasureSelection>,
         through: OperationIndex,
         context: &ConsumerContext,
     ) {
-        let oldest = self.backlog.queues.cohorts().map(|it| it.oldest.reported_index());
-        let unfinished = oldest.min().unwrap_or(OperationIndex::MAX);
-        erasures.retain(|it| it.tags.is_none() || it.may_select_in(unfinished, OperationIndex::MAX));
-        if let Some(at) = erasures.iter().position(|it| it.tags.is_some()) {
-            let tagged = Arc::new(erasures.remove(at));
+        let has_queues = self.backlog.queues.cohorts().next().is_some();
+        if has_queues && let Some(current) = to_resolve.pop() {
             self.erasures.unresolved = Some(UnresolvedErasures {
-                next: unfinished.max(OperationIndex(tagged.from)),
-                tagged,
+                next: OperationIndex(current.from.max(1)),
+                current: Arc::new(current),
+                to_resolve,
                 others: erasures,
                 through,
             });
@@ -152,7 +155,7 @@ impl<'a> ConsumerErasureHandler<'a> {
         self.mark_applied(through);
     }
 
-    /// Applies the next tombstones of an erasure by tags.
+    /// Applies the next tombstones of an erasure by tags or indexes.
     pub(crate) fn tombstones_read(
         &mut self,
         now: MonotonicTime,
@@ -167,11 +170,17 @@ impl<'a> ConsumerErasureHandler<'a> {
         let Some(mut unresolved) = self.erasures.unresolved.take() else {
             return;
         };
-        if through.0 < unresolved.tagged.through {
+        if through.0 < unresolved.current.through {
             unresolved.next = through + 1;
             self.erasures.unresolved = Some(unresolved);
         } else {
-            self.apply_all(now, unresolved.others, unresolved.through, context);
+            self.apply_all(
+                now,
+                unresolved.to_resolve,
+                unresolved.others,
+                unresolved.through,
+                context,
+            );
         }
     }
 
@@ -180,6 +189,14 @@ impl<'a> ConsumerErasureHandler<'a> {
             let queues = tombstones.iter().map(|it| self.settings.queue_of(&it.subject));
             let candidates: Vec<_> = queues.sorted().dedup().map(Arc::from).collect();
             self.apply(now, &erasure, &candidates);
+            for tombstone in tombstones {
+                let subject = self.settings.queue_of(&tombstone.subject);
+                let queue = self.backlog.queues.find(subject);
+                let may_quote = queue.is_some_and(|it| tombstone.index < it.next.0 && may_have_error(&it));
+                if may_quote && filter::matches(&self.settings.filter, &tombstone.subject) {
+                    self.clear_failures_of(now, &erasure, &Arc::from(subject));
+                }
+            }
         }
     }
 
@@ -274,9 +291,14 @@ impl<'a> ConsumerErasureHandler<'a> {
         let concerns_filter = self.may_match(erasure);
         let concerns = |subject: &str, queue: &OpenQueue| {
             let first = queue.reported_index();
-            let is_in_range = erasure.may_select_in(first, queue.last);
+            // An error may also quote operations that are done.
+            let oldest = if may_have_error(queue) {
+                OperationIndex(1)
+            } else {
+                first
+            };
+            let is_in_range = erasure.may_select_in(oldest, queue.last);
             let is_named = match order {
-                // An error may also quote operations of its subject that are done.
                 DeliveryOrder::Subject => {
                     erasure.subjects.contains(owning_subject(subject))
                         || is_in_range && erasure.matches_subject(subject)
@@ -288,22 +310,28 @@ impl<'a> ConsumerErasureHandler<'a> {
             is_named || seen.any(|index| erasure.has_index_in(index, index))
         };
         for subject in self.backlog.queues.select_among(candidates, concerns) {
-            let ready = self.backlog.queues.next_turn();
-            self.backlog.queues.edit(&subject, |queue| {
-                queue.error.clear();
-                if queue.is_leased() {
-                    self.erasures.note_erased_lease(Arc::clone(&subject));
-                } else if erasure.selects(queue.next, &subject, Tags::default()) {
-                    restart_queue(queue, ready);
-                } else {
-                    // The worker of an expired lease could still report an error.
-                    queue.lease = None;
-                    queue.is_unchecked |= order == DeliveryOrder::Log;
-                }
-            });
-            // Only an active consumer reads for its queues, and so finds that they are empty.
-            self.schedule.activate(now, self.backlog);
+            self.clear_failures_of(now, erasure, &subject);
         }
+    }
+
+    /// Clears the error of a queue, and its failures if they belong to an erased operation.
+    fn clear_failures_of(&mut self, now: MonotonicTime, erasure: &ErasureSelection, subject: &Arc<str>) {
+        let order = self.settings.order;
+        let ready = self.backlog.queues.next_turn();
+        self.backlog.queues.edit(subject, |queue| {
+            queue.error.clear();
+            if queue.is_leased() {
+                self.erasures.note_erased_lease(Arc::clone(subject));
+            } else if erasure.selects(queue.next, subject, Tags::default()) {
+                restart_queue(queue, ready);
+            } else {
+                // The worker of an expired lease could still report an error.
+                queue.lease = None;
+                queue.is_unchecked |= order == DeliveryOrder::Log;
+            }
+        });
+        // Only an active consumer reads for its queues, and so finds that they are empty.
+        self.schedule.activate(now, self.backlog);
     }
 
     /// Counts the operations of a prefix as done, up to its cutoff. Running leases go on.
@@ -387,6 +415,23 @@ impl<'a> ConsumerErasureHandler<'a> {
             }
         }
     }
+}
+
+/// Whether the queue has an error, or a worker that can still report one.
+fn may_have_error(queue: &OpenQueue) -> bool {
+    !queue.error.is_empty() || queue.lease.is_some()
+}
+
+/// The part of an erasure that selects by index, if any.
+fn only_indexes(erasure: &ErasureSelection) -> Option<ErasureSelection> {
+    let range = erasure.from..=erasure.through;
+    ErasureSelection::of_indexes(
+        erasure
+            .indexes
+            .iter()
+            .copied()
+            .filter(|index| range.contains(index)),
+    )
 }
 
 fn has_only_subjects(erasure: &ErasureSelection) -> bool {

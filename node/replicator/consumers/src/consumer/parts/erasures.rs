@@ -8,13 +8,16 @@ use raftlog_replicate_log::erasure::ErasureSelection;
 
 use crate::ConsumerContext;
 
-/// The erasures of one read, which wait for the tombstones of one that has tags.
+/// The erasures of one read, which wait for the tombstones of those with tags or indexes.
 #[derive(Debug)]
 pub(crate) struct UnresolvedErasures {
     /// The erasure whose tombstones are read.
-    pub(crate) tagged: Arc<ErasureSelection>,
+    pub(crate) current: Arc<ErasureSelection>,
     /// The next read begins here, which is within the range of that erasure.
     pub(crate) next: OperationIndex,
+    /// The erasures whose tombstones are read afterwards.
+    pub(crate) to_resolve: Vec<ErasureSelection>,
+    /// The erasures without tags, which are applied last.
     pub(crate) others: Vec<ErasureSelection>,
     /// The end of the read that has found these erasures.
     pub(crate) through: OperationIndex,
