@@ -2,11 +2,13 @@
 
 use std::process::{Command, Stdio};
 
+use bytes::Bytes;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
-use raftlog_proto::v1::{ReadRequest, WatchRequest};
+use raftlog_proto::v1::{ReadRequest, WatchRequest, WatchResponse};
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
@@ -212,4 +214,61 @@ async fn an_idle_watch_sends_its_position_on_request() {
     }
     node.feed(&log.0[2..]).await;
     assert_eq!(message(&mut plain).await.unwrap().operations.len(), 1);
+}
+
+#[test_support::test]
+async fn each_message_of_a_watch_ends_with_a_submission() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = start(directory.path(), &["--executor", "none"]);
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    let envelope = EncodedSubjectAndHeaders::new("a", []).unwrap();
+    let mut log = MockNodeLog::default();
+    log.submit(&envelope, &["first".into()]);
+    node.feed(&log.0).await;
+    node.progress(|it| it.durable_executed_index == 1).await;
+    let open_watches = async || {
+        let filtered = WatchRequest {
+            subjects: vec!["a".into()],
+            ..from(1)
+        };
+        [
+            watch(&program, from(1)).await.unwrap(),
+            watch(&program, filtered).await.unwrap(),
+        ]
+    };
+    let mut live = open_watches().await;
+    for stream in &mut live {
+        read_to(stream, 1).await;
+    }
+
+    // The first two are as large as a submission can be.
+    for (count, bytes) in [
+        (1_024, 1_023),
+        (2, (512 << 10) - 1),
+        (3, 100 << 10),
+        (700, 10),
+        (900, 300),
+    ] {
+        let fed = log.0.len();
+        log.submit(&envelope, &vec![Bytes::from(vec![0; bytes]); count]);
+        node.feed(&log.0[fed..]).await;
+    }
+    let last = log.0.len() as u64;
+    let assert_whole = async |stream: &mut tonic::Streaming<WatchResponse>, mut next: u64| {
+        while next <= last {
+            let operations = message(stream).await.unwrap().operations;
+            for operation in &operations {
+                assert_eq!(operation.index, next);
+                next += 1;
+            }
+            let is_cut = operations.last().is_some_and(|it| it.submission_continues);
+            assert!(!is_cut, "a message ends before operation {next}");
+        }
+    };
+    for stream in &mut live {
+        assert_whole(stream, 2).await;
+    }
+    for stream in &mut open_watches().await {
+        assert_whole(stream, 1).await;
+    }
 }

@@ -15,13 +15,19 @@ use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::EncodedLogTailBatch;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
 use raftlog_replicate_log::LogOperation;
+use raftlog_time::UnixMicros;
 use tokio::time::Instant;
 
 use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource, TOKEN_BYTES};
 use crate::subjects::{OperationFilter, OperationFilterFingerprint};
 
-/// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own.
+/// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own, and a watch adds the rest of its
+/// last submission.
 pub(super) const BATCH_BYTES: usize = 256 << 10;
+/// The share of the budget for a batch with the rest of a submission, and the limit of its size. Beside a full batch and 1 MiB of content,
+/// it has room for 750 bytes of submitter, numbers and token for each of 1,024 operations. It stays below the 4 MiB that gRPC clients accept
+/// by default.
+pub(super) const COMPLETED_BYTES_MAX: usize = 2 << 20;
 /// The share of the budget that is reserved before operations are read, as their size is not known yet. The envelope counts twice, because
 /// filters need a copy of subject and tags. The last bytes are for numbers and the resume token.
 pub(super) const ENCODED_BYTES_MAX: usize =
@@ -86,7 +92,27 @@ pub trait ReadCursorSink: Send {
 pub(super) struct ReadBatchBuilder {
     encoded: EncodedOperations,
     pub(super) bytes_max: usize,
+    /// The time of the last operation that is no hole, if its submission continues.
+    open_submission: Option<UnixMicros>,
     finished: Counter,
+}
+
+/// Where the batches of a cursor may end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadBatchEnd {
+    AnyOperation,
+    /// A batch that has a match of a submission also has its later matches, so that a client can apply them in one transaction.
+    Submission,
+}
+
+impl ReadBatchEnd {
+    /// The share of the budget that the largest batch takes.
+    pub(super) fn bytes_max(self) -> usize {
+        match self {
+            Self::AnyOperation => ENCODED_BYTES_MAX,
+            Self::Submission => COMPLETED_BYTES_MAX,
+        }
+    }
 }
 
 /// The operations that a cursor yields at a time, at least one.
@@ -148,6 +174,7 @@ impl ReadBatchBuilder {
         Self {
             encoded,
             bytes_max: BATCH_BYTES,
+            open_submission: None,
             finished,
         }
     }
@@ -164,6 +191,16 @@ impl ReadBatchBuilder {
         for operation in operations {
             self.push(operation);
         }
+    }
+
+    /// The last index of the batch and the time of its last submission, if that continues.
+    pub(super) fn open_submission(&self) -> Option<(OperationIndex, UnixMicros)> {
+        Some((self.encoded.last.index, self.open_submission?))
+    }
+
+    /// Whether this operation of the open submission stays within [`COMPLETED_BYTES_MAX`].
+    pub(super) fn fits_beyond_limit(&self, operation: &LogOperation) -> bool {
+        self.encoded.bytes.len() + self.encoded.texts.len() + operation.weight() <= COMPLETED_BYTES_MAX
     }
 
     /// Keeps as much of the share as the operations need. `None` if there are none.
@@ -192,6 +229,10 @@ impl ReadCursorSink for ReadBatchBuilder {
     }
 
     fn push(&mut self, operation: LogOperation) {
+        if !operation.is_hole() {
+            let attributes = operation.attributes.as_ref();
+            self.open_submission = attributes.filter(|it| it.continues).map(|it| it.time);
+        }
         let encoded = &mut self.encoded;
         encoded.last = ResumeTokenSource::of(&operation);
         let ReadBatchEncodingOptions { tokens, hashes } = encoded.encoding;

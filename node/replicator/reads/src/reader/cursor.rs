@@ -12,7 +12,8 @@ use raftlog_replicate_log::LogOperation;
 use tokio::time::Instant;
 
 use super::batch::{
-    BATCH_BYTES, ReadBatch, ReadBatchBuilder, ReadBatchEncodingOptions, ReadBatchIndexRange, ReadCursorSink,
+    BATCH_BYTES, ReadBatch, ReadBatchBuilder, ReadBatchEncodingOptions, ReadBatchEnd, ReadBatchIndexRange,
+    ReadCursorSink,
 };
 use super::search::FilteredReadPlan;
 use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource};
@@ -43,6 +44,7 @@ pub struct ReadCursor {
     remaining: u64,
     /// The lane, unless it is at the end of the log.
     lane: ReadLane,
+    batch_end: ReadBatchEnd,
     has_tokens: bool,
     hashes: LogHashVisibility,
     /// The last operation that was read. No match was returned after it.
@@ -82,6 +84,7 @@ impl ReadCursor {
             to: None,
             remaining: u64::MAX,
             lane: ReadLane::CatchUp,
+            batch_end: ReadBatchEnd::AnyOperation,
             has_tokens: false,
             hashes: LogHashVisibility::Shown,
             last_read: None,
@@ -106,6 +109,13 @@ impl ReadCursor {
     #[must_use]
     pub fn in_lane(mut self, lane: ReadLane) -> Self {
         self.lane = lane;
+        self
+    }
+
+    /// Ends each batch with the last match of a submission, as those from the tail always do. The cursor must have no limit.
+    #[must_use]
+    pub fn in_whole_submissions(mut self) -> Self {
+        self.batch_end = ReadBatchEnd::Submission;
         self
     }
 
@@ -300,7 +310,10 @@ impl ReadCursor {
     /// A batch with holes cannot be read again.
     pub async fn read_again(&self, span: ReadBatchIndexRange) -> Result<ReadBatch, LogReadError> {
         self.reader.metrics.read_again.inc();
-        let mut builder = self.reader.batch_builder(self.lane, span.encoding).await;
+        let mut builder = self
+            .reader
+            .batch_builder(self.lane, span.encoding, self.batch_end)
+            .await;
         builder.bytes_max = usize::MAX;
         let again = self.reader.read(span.first, self.filter.clone());
         let mut again = again.until(span.last, None);
@@ -429,12 +442,43 @@ impl ReadCursor {
             hashes: self.hashes,
         };
         let from = self.next;
-        let mut builder = self.reader.batch_builder(self.lane, encoding).await;
+        let mut builder = self
+            .reader
+            .batch_builder(self.lane, encoding, self.batch_end)
+            .await;
         self.fill_batch(&mut builder, self.to.unwrap_or_else(|| self.commit()))
             .await?;
+        if self.batch_end == ReadBatchEnd::Submission {
+            self.complete_submission(&mut builder).await?;
+        }
         Ok(builder
             .finish()
             .and_then(|all| ReadBatch::select(all, from, None)))
+    }
+
+    /// Adds the other matches of the batch's last submission.
+    async fn complete_submission(&mut self, builder: &mut ReadBatchBuilder) -> Result<(), LogReadError> {
+        let to = self.to.unwrap_or(OperationIndex::MAX);
+        let mut rest = self.reader.rest_of_submission(builder, to).await?;
+        rest.retain(|operation| operation.index >= self.next);
+        for operation in rest {
+            let is_returned = match &self.filter {
+                Some(filter) => operation.matches(filter),
+                None => self.returns_holes() || !operation.is_hole(),
+            };
+            if is_returned && !builder.fits_beyond_limit(&operation) {
+                break;
+            }
+            self.move_past(&operation, to);
+            if is_returned {
+                builder.push(operation);
+            }
+        }
+        Ok(())
+    }
+
+    fn returns_holes(&self) -> bool {
+        self.guard.as_ref().map(ExpiredReadGuard::policy) == Some(ExpiredReadPolicy::ReturnHoles)
     }
 
     /// Adds matches up to the committed operation `to` to a batch.
@@ -448,8 +492,7 @@ impl ReadCursor {
         }
         let last = to.min(*self.remaining_range().end());
         let mut operations = self.reader.fetch(self.next, last, BATCH_BYTES).await?;
-        let policy = self.guard.as_ref().map(ExpiredReadGuard::policy);
-        let returns_holes = policy == Some(ExpiredReadPolicy::ReturnHoles);
+        let returns_holes = self.returns_holes();
         let end = if returns_holes { OperationIndex::MAX } else { to };
         operations.retain(|operation| {
             if self.remaining == 0 {

@@ -34,6 +34,7 @@ mod preencoded;
 mod schedule_removal;
 mod search;
 mod since;
+mod submission_end;
 mod survey;
 mod token;
 
@@ -51,7 +52,10 @@ use tokio::sync::Semaphore;
 
 use crate::committed::{CommittedLog, LogReadError};
 use crate::subjects::{OperationFilter, SubjectIndex};
-use batch::{BATCH_BYTES, ENCODED_BYTES_MAX, EncodedOperations, ReadBatchBuilder, ReadBatchEncodingOptions};
+use batch::{
+    BATCH_BYTES, ENCODED_BYTES_MAX, EncodedOperations, ReadBatchBuilder, ReadBatchEncodingOptions,
+    ReadBatchEnd,
+};
 use cache::OperationCache;
 
 pub use batch::{ReadBatch, ReadBatchIndexRange, ReadCursorSink, to_logged_operation};
@@ -212,8 +216,15 @@ impl OperationReader {
         share
     }
 
-    async fn batch_builder(&self, lane: ReadLane, encoding: ReadBatchEncodingOptions) -> ReadBatchBuilder {
-        ReadBatchBuilder::new(self.share(lane).await, encoding, self.metrics.encoded.clone())
+    async fn batch_builder(
+        &self,
+        lane: ReadLane,
+        encoding: ReadBatchEncodingOptions,
+        end: ReadBatchEnd,
+    ) -> ReadBatchBuilder {
+        let mut share = self.lanes[lane as usize].share();
+        share.grow(end.bytes_max()).await;
+        ReadBatchBuilder::new(share, encoding, self.metrics.encoded.clone())
     }
 
     /// The operations for one batch from the committed operation `first` on, at least one. Those that have expired are holes, of
@@ -230,7 +241,7 @@ impl OperationReader {
             .ok_or(LogReadError::Stopping)
     }
 
-    /// Consecutive operations from the tail, among which is the committed operation `index`.
+    /// Consecutive operations from the tail, among which is the committed operation `index`. They end with a submission.
     async fn tail_around(
         &self,
         index: OperationIndex,
@@ -246,11 +257,18 @@ impl OperationReader {
         };
         tail.advance_generation(self.log.last_erasure().borrow().0);
         let read = || async {
+            let encoding = ReadBatchEncodingOptions { tokens, hashes };
             let mut builder = self
-                .batch_builder(ReadLane::Live, ReadBatchEncodingOptions { tokens, hashes })
+                .batch_builder(ReadLane::Live, encoding, ReadBatchEnd::Submission)
                 .await;
             builder.set_last_erasure(tail.generation());
             builder.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);
+            for operation in self.rest_of_submission(&builder, OperationIndex::MAX).await? {
+                if !builder.fits_beyond_limit(&operation) {
+                    break;
+                }
+                builder.push(operation);
+            }
             builder.finish().ok_or(LogReadError::Stopping)
         };
         tail.find_or_read(index.0 - 1, read).await

@@ -309,7 +309,10 @@ impl OperationLog for OperationLogService {
             }
             reader.first_readable_from(from, filter.as_ref())?;
         }
-        let mut cursor = self.cursor(from, filter.clone(), visibility, &slot).with_tokens();
+        let mut cursor = self
+            .cursor(from, filter.clone(), visibility, &slot)
+            .with_tokens()
+            .in_whole_submissions();
         if request.until_current {
             let commit = self.readable(request.allow_stale).await?;
             cursor = cursor.until(self.end_before(request.until_micros, from, commit).await?, None);
