@@ -26,6 +26,8 @@ pub const PULLS_MAX: u32 = 4_096;
 
 /// Metadata of a call about consumers whose start is a time: the operations up to this index, in decimal digits, are from before that time.
 pub const BEFORE_START: &str = "raftlog-before-start";
+/// Metadata of a pull, in decimal digits: the log with which the node began to lead has no `$erase` after this operation.
+pub const LAST_POSSIBLE_ERASURE: &str = "raftlog-last-possible-erasure";
 /// Metadata of `ReplicateLog`, present if the node lacks `--allow-erasure`. Watches then need no leader, unless the log has an erasure.
 pub const REJECTS_ERASURE: &str = "raftlog-refuses-erasure";
 /// Metadata of the response to `ReplicateLog`, in decimal digits: the size of the pool of open queues for which the replicator has room.

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use raftlog_model::attributes::{ERASE_SUBJECT, EncodedSubjectAndHeaders};
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{LogIndex, OperationIndex, Term};
 use raftlog_model::parked::ParkedOperationSet;
@@ -32,6 +33,7 @@ pub struct ReplicaLogState {
     older_responses: OlderSessionResponses,
     retained_keys: RetainedIdempotencyKeys,
     expiry_records: RecentExpiryRecords,
+    last_possible_erasure: OperationIndex,
     /// Number of sessions that entries have evicted.
     sessions_evicted: u64,
     /// Number of times that a session has forgotten responses for lack of memory.
@@ -46,6 +48,7 @@ impl RaftLogState for ReplicaLogState {
     fn new(replicated: ReplicatedState) -> Self {
         Self {
             expiry_records: RecentExpiryRecords::after(replicated.operation_index),
+            last_possible_erasure: replicated.operation_index,
             replicated,
             ..Self::default()
         }
@@ -92,6 +95,9 @@ impl RaftLogState for ReplicaLogState {
         }
         if self.replicated.feature_gate == FeatureGateState::Used {
             self.expiry_records.apply(entry, self.replicated.time);
+        }
+        if has_erasure(entry) {
+            self.last_possible_erasure = self.last_possible_erasure.max(entry.operation_index);
         }
         self.undo.push_back(undo);
     }
@@ -169,6 +175,17 @@ impl RaftLogState for ReplicaLogState {
     }
 }
 
+/// An `$erase` is a submission of its own.
+fn has_erasure(entry: &LogEntry) -> bool {
+    let first = entry
+        .payload
+        .submission()
+        .and_then(|it| it.operations.parts().next());
+    first.is_some_and(|(envelope, _)| {
+        EncodedSubjectAndHeaders::subject_of(envelope) == ERASE_SUBJECT.as_bytes()
+    })
+}
+
 impl ReplicaLogState {
     /// Whether to append an operation with that stamp. The result takes the whole log into account, as far as this member knows it: an
     /// operation may arrive so late that its session has forgotten whether it was appended.
@@ -239,6 +256,12 @@ impl ReplicaLogState {
     pub fn may_have_schedules(&self) -> bool {
         let first = self.undo.front();
         first.map_or(self.replicated.feature_gate, |undo| undo.feature_gate) == FeatureGateState::Used
+    }
+
+    /// The log has no `$erase` after this operation. Snapshots do not record erasures, so it is at least the operation with which this
+    /// state began. A truncation does not lower it.
+    pub fn last_possible_erasure(&self) -> OperationIndex {
+        self.last_possible_erasure
     }
 
     /// The latest `$expire` operations.

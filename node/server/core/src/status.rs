@@ -66,6 +66,7 @@ impl NodeCore {
             feature_level_blocker: None,
             archiver_calls: self.archiver_calls.clone(),
             may_have_schedules: false,
+            last_possible_erasure: OperationIndex(0),
             cluster_feature_level: standing.cluster_feature_level,
             lacks_served_level: standing.lacks_served_level,
             version_mismatch: standing.version_mismatch,

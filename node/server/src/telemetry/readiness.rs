@@ -289,6 +289,7 @@ pub(crate) mod tests {
             feature_level_blocker: None,
             archiver_calls: LatestArchiverCalls::default(),
             may_have_schedules: false,
+            last_possible_erasure: OperationIndex(0),
             cluster_feature_level: FeatureLevel::FIRST,
             lacks_served_level: false,
             version_mismatch: None,

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::events::{ConsumerCallResponder, ConsumerTaskEvent, ConsumerTaskReply, PullCancelGuard};
-use super::history::{LogQueryError, MissedErasure};
+use super::history::LogQueryError;
 use super::metrics::AckActionCounts;
 use super::{ConsumerEpochReadiness, ConsumerRuntime};
 
@@ -38,25 +38,33 @@ const START_DAMAGED: ConsumerRejection = ConsumerRejection::Busy(
     "the search for the operation to start with needs a damaged chunk: see 'raftctl explain'",
 );
 
+/// What the node knows about its log, as far as a call needs it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::runtime) struct NodeLogHints {
+    /// If the start of the request is a time, the operations up to this one are earlier.
+    pub(in crate::runtime) before_start: Option<OperationIndex>,
+    /// No earlier leader has appended an `$erase` after this operation.
+    pub(in crate::runtime) last_possible_erasure: Option<OperationIndex>,
+}
+
 impl ConsumerRuntime {
-    /// Serves a call that arrived at the leader when its commit index was `commit`. If the start of the request is a time, the node knows
-    /// that the operations up to `before_start` are earlier than that time.
+    /// Serves a call that arrived at the leader when its commit index was `commit`.
     pub(in crate::runtime) async fn call(
         &self,
         caller: ConsumerCaller,
         request: Request,
         commit: OperationIndex,
-        before_start: Option<OperationIndex>,
+        hints: NodeLogHints,
     ) -> Result<Response, ConsumerRejection> {
         let actions = AckActionCounts::of(&request);
         let mut call = new_call(caller, request, commit);
         // A start is looked up only if the core asks for it, which it does at most once. Most declarations find that their consumer
         // exists, and ignore the start.
         let mut response = loop {
-            match self.call_core(call).await? {
+            match self.call_core(call, hints).await? {
                 ConsumerTaskReply::Response(answer) => break answer.take()?,
                 ConsumerTaskReply::StartNeeded(search) => {
-                    let found = timeout(START_WAIT, self.look_up_start(&search, before_start)).await;
+                    let found = timeout(START_WAIT, self.look_up_start(&search, hints.before_start)).await;
                     call = search.call;
                     call.start = Some(found.unwrap_or(Err(START_LOOKUP_FAILED)));
                 }
@@ -75,7 +83,12 @@ impl ConsumerRuntime {
             let request = v1::ListConsumersRequest::default();
             let commit = *self.history.commits().borrow();
             let listed = self
-                .call(administrator(), Request::List(request), commit, None)
+                .call(
+                    administrator(),
+                    Request::List(request),
+                    commit,
+                    NodeLogHints::default(),
+                )
                 .await;
             match listed.ok()? {
                 Response::List(list) if !list.consumers.is_empty() => {
@@ -114,30 +127,18 @@ impl ConsumerRuntime {
 
     /// Holds a pull back until this replicator has the erasures from before its epoch. The leader responds to later erasures only once
     /// this replicator has them, so only the first pulls of an epoch wait.
-    async fn await_earlier_erasures(&self, commit: OperationIndex) -> Result<(), ConsumerRejection> {
+    ///
+    /// It does not wait for other operations: a full disk may take none until consumers have finished some, so that those can expire.
+    async fn await_earlier_erasures(
+        &self,
+        commit: OperationIndex,
+        hints: NodeLogHints,
+    ) -> Result<(), ConsumerRejection> {
         let earlier = self.first_pull_commit.fetch_min(commit.0, Ordering::AcqRel);
-        let needed = commit.min(OperationIndex(earlier));
-        let own = *self.history.commits().borrow();
-        if own >= needed || !self.handle.may_lack_erasure() {
+        let last_erasure = hints.last_possible_erasure.unwrap_or(commit);
+        let needed = commit.min(OperationIndex(earlier)).min(last_erasure);
+        if *self.history.commits().borrow() >= needed || !self.handle.may_lack_erasure() {
             return Ok(());
-        }
-        // A full disk may take no operation until consumers have finished others, so that those can expire.
-        if self.handle.status().disk_full {
-            match self.history.search_erasure(own + 1, needed).await {
-                MissedErasure::RuledOut => {
-                    // Later pulls need not ask again, unless another epoch has begun.
-                    let _ = self.first_pull_commit.compare_exchange(
-                        needed.0,
-                        own.0,
-                        Ordering::AcqRel,
-                        Ordering::Acquire,
-                    );
-                    return Ok(());
-                }
-                // The next pull asks again, because a member that has an erasure may have returned.
-                MissedErasure::Unconfirmed => return Ok(()),
-                MissedErasure::Possible => {}
-            }
         }
         match timeout(ERASURES_WAIT, self.history.wait_for_commit(needed)).await {
             Ok(Ok(_)) => Ok(()),
@@ -147,7 +148,11 @@ impl ConsumerRuntime {
     }
 
     /// Sends a call to the task, and waits for its reply.
-    async fn call_core(&self, call: Box<ConsumerApiCall>) -> Result<ConsumerTaskReply, ConsumerRejection> {
+    async fn call_core(
+        &self,
+        call: Box<ConsumerApiCall>,
+        hints: NodeLogHints,
+    ) -> Result<ConsumerTaskReply, ConsumerRejection> {
         let slot = Arc::clone(&self.arriving).try_acquire_owned();
         let slot = slot.map_err(|_| {
             ConsumerRejection::Busy("too many calls about consumers are arriving: try again later")
@@ -160,7 +165,7 @@ impl ConsumerRuntime {
             _ => None,
         };
         if pulled.is_some() {
-            self.await_earlier_erasures(call.commit).await?;
+            self.await_earlier_erasures(call.commit, hints).await?;
         }
         let cancel = PullCancelGuard::new(&self.events, pulled.is_some().then_some(id));
         let _ = self.events.send(ConsumerTaskEvent::Call(

@@ -88,15 +88,6 @@ impl From<LogReadError> for LogQueryError {
     }
 }
 
-/// The result of asking the other members for an `$erase` among operations that have not arrived here.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MissedErasure {
-    RuledOut,
-    /// There is none as far as the replicators that respond have got. A leader confirms an erasure to its client only once its replicator has it.
-    Unconfirmed,
-    Possible,
-}
-
 /// Collects the selected operations for one result. A tombstone is done, so it is never selected.
 struct ConsumerFilterCursorSink<'a> {
     selection: &'a OperationSelection,
@@ -263,7 +254,7 @@ impl ConsumerHistoryReader {
         while timeout(interval, self.wait_for_commit(last)).await.is_err() {
             let commit = *self.commits().borrow();
             if commit >= range.from && self.handle.status().disk_full {
-                if self.search_erasure(commit + 1, last).await == MissedErasure::RuledOut {
+                if self.rules_out_erasure(commit + 1, last).await {
                     return commit;
                 }
                 interval = ERASURE_CHECK_INTERVAL;
@@ -272,10 +263,10 @@ impl ConsumerHistoryReader {
         last
     }
 
-    /// Whether an `$erase` may be among these committed operations, which have not arrived here. Other members can rule that out.
-    pub(super) async fn search_erasure(&self, from: OperationIndex, to: OperationIndex) -> MissedErasure {
+    /// Whether no `$erase` is among these committed operations, which have not arrived here. Other members that have them can tell.
+    async fn rules_out_erasure(&self, from: OperationIndex, to: OperationIndex) -> bool {
         if !self.handle.may_lack_erasure() {
-            return MissedErasure::RuledOut;
+            return true;
         }
         let selection = SubjectSelection::Subject(ERASE_SUBJECT.into()).into();
         let mut request = FilteredLogReadRequest {
@@ -284,17 +275,15 @@ impl ConsumerHistoryReader {
         };
         while request.range.from <= to {
             let response = self.members.query(request.encode()).await;
-            let part = match response.and_then(|response| response.outcome) {
-                Some(Outcome::Part(part)) => part,
-                Some(Outcome::FirstIndex(0)) => return MissedErasure::Unconfirmed,
-                Some(Outcome::FirstIndex(_)) | None => return MissedErasure::Possible,
+            let Some(Outcome::Part(part)) = response.and_then(|response| response.outcome) else {
+                return false;
             };
             match request.decode_response(part) {
                 Some(found) if found.operations.is_empty() => request.range.from = found.through + 1,
-                _ => return MissedErasure::Possible,
+                _ => return false,
             }
         }
-        MissedErasure::RuledOut
+        true
     }
 
     /// Returns the commit index, once it has reached `index`.

@@ -27,6 +27,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use super::handle::{OutboundNodeChannels, ReplicatorCoreHandle};
+pub(super) use calls::NodeLogHints;
 pub(super) use events::EpochMessage;
 use events::{ConsumerEventSender, ConsumerTaskEvent, NodeStreamSenders};
 use history::ConsumerHistoryReader;

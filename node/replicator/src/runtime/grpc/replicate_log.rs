@@ -30,7 +30,7 @@ use raftlog_replicate_log::history_requests::{
     ScheduleOutcomesRequest,
 };
 use raftlog_replicate_log::relayed::{
-    AFFORDABLE_POOL_SIZE, BEFORE_START, REJECTS_ERASURE, STAYS_OPEN, UNCHECKED,
+    AFFORDABLE_POOL_SIZE, BEFORE_START, LAST_POSSIBLE_ERASURE, REJECTS_ERASURE, STAYS_OPEN, UNCHECKED,
 };
 use raftlog_replicate_log::version::{VERSION_KEY, VersionMismatch};
 use raftlog_replicate_log::{
@@ -46,6 +46,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::core::NodeStreamRejection;
+use crate::runtime::consumers::NodeLogHints;
 use crate::runtime::grpc::archivers::ArchiverRegistry;
 use crate::runtime::grpc::reports::ReplicatorProgressStream;
 use crate::runtime::grpc::shared::ReplicatorGrpcState;
@@ -229,11 +230,14 @@ impl Replicator for ReplicatorService {
         request: Request<ConsumerCall>,
     ) -> Result<Response<ConsumerAnswer>, Status> {
         self.check_node(&request, request.get_ref().member_id)?;
-        let before_start = request
-            .metadata()
-            .get(BEFORE_START)
-            .and_then(|value| value.to_str().ok()?.parse().ok());
-        let before_start = before_start.map(OperationIndex);
+        let index_in = |key: &str| {
+            let value = request.metadata().get(key)?;
+            value.to_str().ok()?.parse().ok().map(OperationIndex)
+        };
+        let hints = NodeLogHints {
+            before_start: index_in(BEFORE_START),
+            last_possible_erasure: index_in(LAST_POSSIBLE_ERASURE),
+        };
         let call = request.into_inner();
         let request = call
             .request
@@ -247,12 +251,7 @@ impl Replicator for ReplicatorService {
             .members_afford(call.affordable_pool_size);
         let caller = call.caller.unwrap_or_default();
         let commit = OperationIndex(call.commit_index);
-        match self
-            .shared
-            .consumers
-            .call(caller, request, commit, before_start)
-            .await
-        {
+        match self.shared.consumers.call(caller, request, commit, hints).await {
             Ok(response) => Ok(Response::new(ConsumerAnswer {
                 response: Some(response),
             })),

@@ -14,6 +14,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_proto::v1::{self, Lease};
+use raftlog_replicate_log::relayed::LAST_POSSIBLE_ERASURE;
 use tempfile::TempDir;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -35,6 +36,8 @@ pub(super) struct ConsumerLeaderFixture {
     pub(super) client: ReplicatorClient<Channel>,
     pub(super) log: MockNodeLog,
     pub(super) peers: MockPeerHistory,
+    /// The node's log has no erasure after this operation.
+    pub(super) last_possible_erasure: Option<u64>,
     /// The changes of all checkpoints.
     pub(super) table: Vec<Bytes>,
     /// As in the last progress.
@@ -60,6 +63,7 @@ impl ConsumerLeaderFixture {
             node,
             log: MockNodeLog::default(),
             peers: MockPeerHistory::FixedOutcome(Some(Outcome::FirstIndex(0))),
+            last_possible_erasure: None,
             table: Vec::new(),
             is_watched: false,
             has_handed_over: false,
@@ -169,6 +173,10 @@ impl ConsumerLeaderFixture {
             request: Some(request),
             affordable_pool_size: u32::MAX,
         };
+        let mut call = tonic::Request::new(call);
+        if let Some(index) = self.last_possible_erasure {
+            call.metadata_mut().insert(LAST_POSSIBLE_ERASURE, index.into());
+        }
         let mut client = self.client.clone();
         async move { Ok(client.call_consumers(call).await?.into_inner().response.unwrap()) }
     }

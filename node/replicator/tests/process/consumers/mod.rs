@@ -4,8 +4,7 @@ mod leader;
 
 use std::time::Instant;
 
-use prost::Message as _;
-use raftlog_model::attributes::{ERASE_SUBJECT, EncodedSubjectAndHeaders};
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
@@ -230,7 +229,7 @@ async fn check_survey_of_lagging_replicator() -> Option<()> {
 }
 
 #[test_support::test]
-async fn new_leader_with_a_full_disk_leases_only_if_no_other_member_has_an_erasure() {
+async fn new_leader_with_a_full_disk_leases_unless_it_lacks_an_erasure() {
     let volume = TestVolume::mount(64);
     let directory = tempfile::tempdir_in(volume.path()).unwrap();
     let mut leader = ConsumerLeaderFixture::start_in(directory, &["--retain-all"]).await;
@@ -245,6 +244,7 @@ async fn new_leader_with_a_full_disk_leases_only_if_no_other_member_has_an_erasu
         leader.node.feed(&leader.log.0[fed..]).await;
     }
     leader.node.progress(|it| it.disk_full).await;
+    leader.last_possible_erasure = Some(0);
     leader.begin().await;
     leader.declare("a", &["a"], FIRST).await.unwrap();
     // The next epoch finds an open queue, which it can fill without a look at the end of the log.
@@ -269,31 +269,13 @@ async fn new_leader_with_a_full_disk_leases_only_if_no_other_member_has_an_erasu
         assert!(began.elapsed() < WAIT_TIMEOUT, "{status:?}");
     }
 
-    // Only the node has the next operation.
+    // Only the node has the next operation, because the other members are down, or their disks are full too.
     leader.log.submit(&envelope, &["x".into()]);
-    let erasure = v1::LoggedOperation {
-        index: 5,
-        subject: ERASE_SUBJECT.into(),
-        data: "{}".into(),
-        ..Default::default()
-    };
-    let found = Outcome::Part(v1::HistoryPart {
-        through_index: 5,
-        operations: vec![erasure.encode_to_vec().into()],
-        ..Default::default()
-    });
-    for outcome in [Some(found.clone()), None] {
-        leader.peers = MockPeerHistory::FixedOutcome(outcome);
-        let pulled = leader.call(pull("a", 20_000)).await;
-        assert_rejected(pulled, Code::ResourceExhausted, reason::BACKPRESSURE);
-    }
-    // The other disks are full too.
-    leader.peers = MockPeerHistory::FixedOutcome(Some(Outcome::FirstIndex(0)));
-    assert_eq!(leader.consume("a", 1).await, [1]);
-    // A member that has the erasure returns.
-    leader.peers = MockPeerHistory::FixedOutcome(Some(found));
+    leader.last_possible_erasure = Some(5);
     let pulled = leader.call(pull("a", 20_000)).await;
     assert_rejected(pulled, Code::ResourceExhausted, reason::BACKPRESSURE);
+    leader.last_possible_erasure = Some(0);
+    assert_eq!(leader.consume("a", 1).await, [1]);
 }
 
 #[test_support::test]

@@ -330,3 +330,14 @@ fn evicted() -> (RaftTestCluster, u64) {
     );
     (cluster, leader)
 }
+
+#[test]
+fn every_member_knows_its_last_erasure() {
+    let (mut cluster, leader) = super::feature_gate::started();
+    for (sequence, subject, expected) in [(1, "a", 0), (2, "$erase", 2), (3, "a", 2)] {
+        cluster.append(leader, vec![submission(sequence, &[subject], &[])]);
+        for member in cluster.members.values() {
+            assert_eq!(member.log().state().last_possible_erasure().0, expected);
+        }
+    }
+}

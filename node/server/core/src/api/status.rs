@@ -153,6 +153,8 @@ pub struct NodeCoreStatus {
     pub archiver_calls: LatestArchiverCalls,
     /// The committed log may have schedules, also if no new ones can be set now.
     pub may_have_schedules: bool,
+    /// The log has no `$erase` after this operation.
+    pub last_possible_erasure: OperationIndex,
     /// The cluster's level as far as this member has heard, which is above its own until it has received the raise.
     pub cluster_feature_level: FeatureLevel,
     /// The committed feature level is below those at which a cluster serves, as that of a new cluster is for a moment.

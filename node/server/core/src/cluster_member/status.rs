@@ -66,6 +66,7 @@ impl JoinedNodeCore {
         status.log_start = status.parent.and_then(|_| Some(store.start_of_log()?.position));
         status.feature_level_blocker = raft.feature_level_blocker(now);
         status.may_have_schedules = log.state().may_have_schedules();
+        status.last_possible_erasure = log.state().last_possible_erasure();
         status.feature_level_after = log.state().committed_feature_level_after();
         status.attributes_from = log.state().committed_attributes_from();
         status.attributes_hash = log.replicated_state().attributes_hash;

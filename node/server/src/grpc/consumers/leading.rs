@@ -11,7 +11,7 @@ use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::{error, reason, v1};
-use raftlog_replicate_log::relayed::{BEFORE_START, OUTSIDE_PREFIXES, UNCHECKED};
+use raftlog_replicate_log::relayed::{BEFORE_START, LAST_POSSIBLE_ERASURE, OUTSIDE_PREFIXES, UNCHECKED};
 use raftlog_time::UnixMicros;
 use tokio::time::Instant;
 use tonic::Status;
@@ -98,6 +98,11 @@ impl ConsumerRouter {
         let mut call = tonic::Request::new(message);
         if let Some(index) = before_start {
             call.metadata_mut().insert(BEFORE_START, index.0.into());
+        }
+        // The status of a leader covers the entries of all earlier leaders.
+        if matches!(request, Request::Pull(_)) && published.role == NodeRole::Leader {
+            call.metadata_mut()
+                .insert(LAST_POSSIBLE_ERASURE, published.last_possible_erasure.0.into());
         }
         if !guard.has_rules() {
             call.metadata_mut()
