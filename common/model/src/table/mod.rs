@@ -149,6 +149,25 @@ pub fn value_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     LENGTH_BYTES + key.len() + FLAG_BYTES + value.map_or(0, |value| LENGTH_BYTES + value.len())
 }
 
+/// Appends one change, as [`ReplicatedKvTableDelta::encode`] describes.
+fn put_change<'a>(
+    name: &str,
+    clears: bool,
+    values: impl ExactSizeIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    out: &mut Vec<u8>,
+) {
+    put_text(name, out);
+    out.put_u8(clears.into());
+    out.put_u32_le(u32::try_from(values.len()).expect("changes are bounded"));
+    for (key, value) in values {
+        put_bytes(key, out);
+        out.put_u8(value.is_some().into());
+        if let Some(value) = value {
+            put_bytes(value, out);
+        }
+    }
+}
+
 impl KvTableGroupChange {
     /// The change after which the group has exactly these values.
     pub fn replacing(name: &Arc<str>, group: &TableGroup) -> Self {
@@ -206,16 +225,11 @@ impl ReplicatedKvTableDelta {
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u16_le(u16::try_from(self.0.len()).expect("there are few groups"));
         for change in &self.0 {
-            put_text(&change.name, out);
-            out.put_u8(change.clears.into());
-            out.put_u32_le(u32::try_from(change.values.len()).expect("changes are bounded"));
-            for (key, value) in &change.values {
-                put_bytes(key, out);
-                out.put_u8(value.is_some().into());
-                if let Some(value) = value {
-                    put_bytes(value, out);
-                }
-            }
+            let values = change
+                .values
+                .iter()
+                .map(|(key, value)| (&key[..], value.as_deref()));
+            put_change(&change.name, change.clears, values, out);
         }
     }
 

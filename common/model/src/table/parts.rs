@@ -1,6 +1,5 @@
 //! The table in parts of a bounded size, for snapshots, for the replicator and for exports. Only a group that exceeds an entry is split.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -8,7 +7,7 @@ use bytes::{BufMut as _, Bytes};
 
 use super::{
     CHANGES_BYTES_MAX, COUNT_BYTES, KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta,
-    TableGroup, name_bytes, value_bytes,
+    TableGroup, name_bytes, put_change, value_bytes,
 };
 use crate::codec::{LogDecodeError, get_u32};
 use crate::feature::FeatureLevel;
@@ -25,15 +24,42 @@ pub struct KvTableCursor {
     pub next_key: Option<Bytes>,
 }
 
+/// One of [`ReplicatedKvTable::to_changes`], with values that are still in the table. Copying each would take most of a snapshot's time.
+struct BorrowedChange<'a> {
+    name: &'a Arc<str>,
+    clears: bool,
+    /// The next change continues the same group.
+    is_continued: bool,
+    values: Vec<(&'a [u8], &'a [u8])>,
+    /// See [`KvTableGroupChange::bytes`].
+    bytes: usize,
+}
+
+impl BorrowedChange<'_> {
+    fn into_owned(self) -> KvTableGroupChange {
+        let copy = |(key, value)| (Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value)));
+        KvTableGroupChange {
+            name: Arc::clone(self.name),
+            clears: self.clears,
+            values: self.values.into_iter().map(copy).collect(),
+        }
+    }
+}
+
 impl ReplicatedKvTable {
     /// The changes that turn an empty table into this one. Each fits into an entry.
     pub fn to_changes(&self) -> impl Iterator<Item = KvTableGroupChange> {
         let mut cursor = KvTableCursor::default();
-        std::iter::from_fn(move || self.next_change(&mut cursor))
+        std::iter::from_fn(move || self.next_change(&mut cursor).map(BorrowedChange::into_owned))
     }
 
     /// As many of [`Self::to_changes`] as fit into `bytes_max`, but at least one if there is any. Moves the cursor past them.
     pub fn next_part(&self, cursor: &mut KvTableCursor, bytes_max: usize) -> ReplicatedKvTableDelta {
+        let changes = self.next_changes(cursor, bytes_max).into_iter();
+        ReplicatedKvTableDelta(changes.map(BorrowedChange::into_owned).collect())
+    }
+
+    fn next_changes(&self, cursor: &mut KvTableCursor, bytes_max: usize) -> Vec<BorrowedChange<'_>> {
         let mut part = Vec::new();
         let mut bytes = 0;
         while let Some((name, group)) = self.group_at(cursor) {
@@ -43,7 +69,7 @@ impl ReplicatedKvTable {
             }
             part.extend(self.next_change(cursor));
         }
-        ReplicatedKvTableDelta(part)
+        part
     }
 
     /// Whether another part follows.
@@ -60,39 +86,43 @@ impl ReplicatedKvTable {
             .next()
     }
 
-    fn next_change(&self, cursor: &mut KvTableCursor) -> Option<KvTableGroupChange> {
+    fn next_change(&self, cursor: &mut KvTableCursor) -> Option<BorrowedChange<'_>> {
         let (name, group) = self.group_at(cursor)?;
         let first = cursor.next_key.take();
         cursor.group = Arc::clone(name);
         let mut values = Vec::new();
         let mut bytes = name_bytes(name);
         for (key, value) in group.entries_from(first.as_deref().unwrap_or_default()) {
-            bytes += value_bytes(key, Some(value));
-            if bytes > CHANGES_BYTES_MAX {
+            let with_value = bytes + value_bytes(key, Some(value));
+            if with_value > CHANGES_BYTES_MAX {
                 cursor.next_key = Some(Bytes::copy_from_slice(key));
                 break;
             }
-            values.push((Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value))));
+            bytes = with_value;
+            values.push((key, value));
         }
-        Some(KvTableGroupChange {
-            name: Arc::clone(name),
+        Some(BorrowedChange {
+            name,
             clears: first.is_none(),
-            values: BTreeMap::from_iter(values),
+            is_continued: cursor.next_key.is_some(),
+            values,
+            bytes,
         })
     }
 
     /// Appends the next part as a snapshot has it. Each change is `length u32`, which may have the bit `CONTINUED`, and the
     /// [`ReplicatedKvTableDelta`] that consists of it.
     pub fn encode_part(&self, cursor: &mut KvTableCursor, bytes: usize, out: &mut Vec<u8>) {
-        let mut changes = self.next_part(cursor, bytes).0.into_iter().peekable();
-        while let Some(change) = changes.next() {
-            let is_continued = changes
-                .peek()
-                .map_or(cursor.next_key.is_some(), |next| !next.clears);
-            let change = ReplicatedKvTableDelta(vec![change]);
-            let length = u32::try_from(COUNT_BYTES + change.bytes()).expect("a change is bounded");
-            out.put_u32_le(if is_continued { length | CONTINUED } else { length });
-            change.encode(out);
+        for change in self.next_changes(cursor, bytes) {
+            let length = u32::try_from(COUNT_BYTES + change.bytes).expect("a change is bounded");
+            out.put_u32_le(if change.is_continued {
+                length | CONTINUED
+            } else {
+                length
+            });
+            out.put_u16_le(1);
+            let values = change.values.into_iter().map(|(key, value)| (key, Some(value)));
+            put_change(change.name, change.clears, values, out);
         }
     }
 
