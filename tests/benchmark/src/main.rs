@@ -30,8 +30,8 @@ use raftlog_process::signals::ShutdownSignals;
 use state_machine::InMemory;
 
 use crate::cases::{
-    commands, consumers, delivery, events, expiry, failover, history, import, outputs, schedules, speed,
-    storage, stuck, subjects, tags, timeouts,
+    commands, consumers, delivery, events, expiry, failover, history, import, mixed, outputs, schedules,
+    speed, storage, stuck, subjects, tags, timeouts,
 };
 
 /// Measure this build next to another build, etcd, NATS and PostgreSQL.
@@ -50,6 +50,8 @@ enum BenchCommand {
     Storage(storage::StorageBenchArgs),
     /// Disk space, memory, commits and reads of a member whose jobs expire, next to one that keeps them
     Expiry(expiry::ExpiryBenchArgs),
+    /// Whether memory stays flat for an hour of commands, jobs, schedules and watches, in a store of a steady size
+    Mixed(mixed::MixedLoadBenchArgs),
     /// The cost of setting, keeping, firing and cancelling schedules, and of firing series
     Schedules(schedules::ScheduleBenchArgs),
     /// How a page of the list of subjects depends on the number of subjects and of their operations
@@ -91,6 +93,7 @@ fn main() -> ExitCode {
         BenchCommand::History(flags) => until_interrupted(history::run(&flags)),
         BenchCommand::Storage(flags) => until_interrupted(storage::run(&flags)),
         BenchCommand::Expiry(flags) => until_interrupted(expiry::run(&flags)),
+        BenchCommand::Mixed(flags) => until_interrupted(mixed::run(&flags)),
         BenchCommand::Schedules(flags) => until_interrupted(schedules::run(&flags)),
         BenchCommand::Subjects(flags) => until_interrupted(subjects::run(&flags)),
         BenchCommand::Import(flags) => until_interrupted(import::run(&flags)),

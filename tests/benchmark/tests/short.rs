@@ -375,6 +375,12 @@ async fn expiry_compares_with_a_member_without_a_rule() {
 }
 
 #[test_support::test]
+async fn mixed_load_is_sampled_in_each_quarter() {
+    let rows = ["mixed | MiB of replicators, 4th", "mixed | orders/s"];
+    expect_rows("mixed --duration 4s --rate 20", &rows).await;
+}
+
+#[test_support::test]
 async fn schedules_are_set_kept_fired_and_cancelled() {
     let rows = [
         "idle | p99 in ms",

@@ -8,6 +8,7 @@ pub(crate) mod expiry;
 pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod import;
+pub(crate) mod mixed;
 pub(crate) mod outputs;
 pub(crate) mod schedules;
 pub(crate) mod speed;
