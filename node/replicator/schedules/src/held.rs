@@ -71,3 +71,25 @@ impl HeldSchedules {
         self.release <= now + self.lead.saturating_sub(corrections.lead.size)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raftlog_model::ids::OperationIndex;
+
+    use super::*;
+
+    #[test]
+    fn the_walk_returns_less_often_to_a_series_that_has_long_had_no_next_time() {
+        let key = ScheduleKey {
+            time: UnixMicros(1),
+            index: OperationIndex(1),
+        };
+        for (age, interval) in [(0, 1), (8, 1), (480, 60)] {
+            let now = key.time + Duration::from_mins(age);
+            let held = HeldSchedules::undated(key, now);
+            let is_due = |wait| held.may_be_due(now + wait, &ClockCorrections::default());
+            let interval = Duration::from_mins(interval);
+            assert!(!is_due(interval / 2) && is_due(interval), "{age}");
+        }
+    }
+}

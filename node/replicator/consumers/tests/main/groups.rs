@@ -158,6 +158,41 @@ fn a_survey_with_more_groups_than_there_is_room_for_is_read_instead() {
 }
 
 #[test]
+fn a_range_whose_survey_had_too_many_groups_is_not_surveyed_again() {
+    let mut fixture = ConsumerFixture::new(ConsumerLimits {
+        queues_max: 2,
+        ..ConsumerLimits::default()
+    });
+    fixture.surveys = true;
+    fixture.data = vec![0; 300_000].into();
+    fixture.declare(grouped()).unwrap();
+    fixture.append(&format!("{}b/1 c/1 d/1", jobs("a", 0..37)));
+    assert_eq!(finish_all(&mut fixture, 1).len(), 40);
+    assert_eq!(fixture.cost.surveys, 1);
+}
+
+#[test]
+fn surveys_that_end_together_stay_within_the_pool() {
+    let mut fixture = ConsumerFixture::new(ConsumerLimits {
+        queues_max: 10,
+        pool_size: 50,
+        ..ConsumerLimits::default()
+    });
+    fixture.surveys = true;
+    fixture.batches_results = true;
+    fixture.data = vec![0; 300_000].into();
+    for name in ["c", "d", "e"] {
+        fixture.name = name.into();
+        fixture.declare(grouped()).unwrap();
+    }
+    fixture.append(&(0..30).map(|group| format!("{group}/1 ")).collect::<String>());
+    fixture.wait(60 * SECOND);
+    assert_eq!(fixture.cost.surveys, 3);
+    let used = fixture.status().pool_used;
+    assert!((40..=50).contains(&used), "{used}");
+}
+
+#[test]
 fn pulls_wait_for_later_groups_only_while_the_position_is_near_them() {
     for (unscanned, waits) in [(10, true), (100_001, false)] {
         let mut fixture = ConsumerFixture::with("a/1 a/2", grouped());

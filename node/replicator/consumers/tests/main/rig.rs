@@ -35,6 +35,7 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct ReadCostStats {
     pub(crate) reads: usize,
+    pub(crate) surveys: usize,
     /// The weight of the operations that were read.
     pub(crate) bytes: usize,
     pub(crate) cached_bytes_max: usize,
@@ -67,6 +68,8 @@ pub(crate) struct ConsumerFixture {
     pub(crate) damaged: Option<u64>,
     /// Every scan that may be a survey is one.
     pub(crate) surveys: bool,
+    /// All results that are ready reach the core before its next poll.
+    pub(crate) batches_results: bool,
     table: ReplicatedKvTable,
     /// Whether the node commits checkpoints.
     pub(crate) commits: bool,
@@ -186,6 +189,7 @@ impl ConsumerFixture {
             first: 1,
             damaged: None,
             surveys: false,
+            batches_results: false,
             table: ReplicatedKvTable::default(),
             commits: true,
             uncommitted: None,
@@ -335,7 +339,6 @@ impl ConsumerFixture {
             }
             assert!(self.core.deadline() > self.now, "a poll does all that is due");
             self.cost.cached_bytes_max = self.cost.cached_bytes_max.max(self.core.cached_bytes());
-            let mut reads = self.reads.iter().enumerate();
             if let Some(proposal) = self.uncommitted.take_if(|_| self.commits) {
                 match &proposal.change {
                     ProposedChange::Checkpoint(checkpoint) => _ = self.table.apply(&checkpoint.changes),
@@ -343,16 +346,27 @@ impl ConsumerFixture {
                     other => panic!("{other:?}"),
                 }
                 self.answer_proposal(&proposal, ProposalOutcome::Committed);
-            } else if let Some((at, found)) = reads.find_map(|(at, read)| Some((at, self.read(read)?))) {
-                if let ConsumerReadResult::Operations { operations, .. } = &found {
-                    self.cost.bytes += operations.iter().map(weight).sum::<usize>();
-                }
-                self.core
-                    .read_completed(self.now, &self.reads.remove(at).unwrap(), found);
+            } else if self.complete_read() {
+                while self.batches_results && self.complete_read() {}
             } else {
                 return;
             }
         }
+    }
+
+    /// Returns false if no read has a result.
+    fn complete_read(&mut self) -> bool {
+        let mut reads = self.reads.iter().enumerate();
+        let Some((at, found)) = reads.find_map(|(at, read)| Some((at, self.read(read)?))) else {
+            return false;
+        };
+        if let ConsumerReadResult::Operations { operations, .. } = &found {
+            self.cost.bytes += operations.iter().map(weight).sum::<usize>();
+        }
+        self.cost.surveys += usize::from(matches!(found, ConsumerReadResult::Survey { .. }));
+        self.core
+            .read_completed(self.now, &self.reads.remove(at).unwrap(), found);
+        true
     }
 
     fn read(&self, read: &ConsumerReadRequest) -> Option<ConsumerReadResult> {
