@@ -5,7 +5,7 @@ import type { AppendOptions } from "./append-options.js";
 import { now } from "./clock.js";
 import { attemptMin, sleep } from "./cluster.js";
 import { AppendError, ExpiredError, RaftlogError } from "./errors.js";
-import { type Filter, isFiltered, onlySubject } from "./filter.js";
+import { copyFilter, type Filter, isFiltered, onlySubject } from "./filter.js";
 import type { NewOperation, Operation } from "./operation.js";
 import type { CallOptions } from "./options.js";
 import { checkFilter, type History, type Selection } from "./read.js";
@@ -48,9 +48,7 @@ function toFilter(target: string | Filter, options: CommandOptions): Filter {
   if (!isFiltered(target)) throw new TypeError("the filter of a command is empty: give a subject, a prefix or tags, or append with a condition on all");
   const range = (["from", "to", "since", "until", "last"] as const).find((name) => (target as Selection)[name] !== undefined);
   if (range) throw new TypeError(`${range} would be ignored: a command reads all operations of its filter`);
-  const { subjects, prefixes, tags } = target;
-  // The read and the condition need the same filter, even if the caller changes its lists meanwhile.
-  return JSON.parse(JSON.stringify({ subjects, prefixes, tags })) as Filter;
+  return copyFilter(target);
 }
 
 function toOperations(decision: Decision, subject: string | undefined): NewOperation[] {

@@ -27,6 +27,11 @@ export function onlySubject({ subjects, prefixes }: Filter): string | undefined 
   return listed.length === 1 && !prefixes?.length ? listed[0] : undefined;
 }
 
+/** A call reads its filter again for each attempt, page and condition, so it needs one that its caller cannot change meanwhile. */
+export function copyFilter({ subjects, prefixes, tags }: Filter): Filter {
+  return JSON.parse(JSON.stringify({ subjects, prefixes, tags })) as Filter;
+}
+
 function isListOf(value: unknown, isItem: (item: unknown) => boolean): boolean {
   return Array.isArray(value) && value.length > 0 && Array.from(value).every(isItem);
 }

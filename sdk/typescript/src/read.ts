@@ -3,7 +3,7 @@
 import { now } from "./clock.js";
 import { aborted, Attempts, type Cluster, Limit, type Request, sleep } from "./cluster.js";
 import { Failure, refusal } from "./failure.js";
-import { type Filter, filterMistake } from "./filter.js";
+import { copyFilter, type Filter, filterMistake } from "./filter.js";
 import type { Loads } from "./loads.js";
 import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation, type WireOperation } from "./operation.js";
@@ -136,6 +136,7 @@ class ExpiryTracker {
 
 export async function read(loads: Loads, selection: Selection, options: CallOptions): Promise<History> {
   checkFilter(selection, options);
+  selection = { ...selection, ...copyFilter(selection) };
   const operations: Operation[] = [];
   const expiry = new ExpiryTracker(selection);
   for (let position: "first" | "further" = "first"; ; position = "further") {
@@ -227,7 +228,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
   checkFilter(selection, options);
   const mistake = options.resumeToken === undefined && strayKey("resumeToken", "the second argument", [selection, options]);
   if (mistake) throw new TypeError(mistake);
-  const query = { ...toQuery(selection), stale: options.stale };
+  const query = { ...toQuery({ ...selection, ...copyFilter(selection) }), stale: options.stale };
   let { resumeToken = "" } = options;
   let attempts = new Attempts(cluster);
   const expiry = new ExpiryTracker(selection);

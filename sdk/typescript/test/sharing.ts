@@ -55,6 +55,14 @@ await test("with raftctl dev", async (t) => {
     assert.deepEqual(histories.map(({ operations }) => operations[0]?.data), sizes.map(dataOf));
   });
 
+  await t.test("a read keeps its filter if the caller changes the list meanwhile", async () => {
+    await client.append([{ subject: "asked", data: "a" }, { subject: "other", data: "b" }]);
+    const subjects = ["asked"];
+    const read = observed(address, () => undefined).read({ subjects });
+    subjects[0] = "other";
+    assert.deepEqual((await read).operations.map(({ subject }) => subject), ["asked"]);
+  });
+
   await t.test("a mistake fails only its own call", async () => {
     const appends = NUMBERS.map((number) => client.append({ subject: "mixed", data: number % 2 ? "\ufeffa" : (7 as never) }));
     const reads = NUMBERS.map((number) => client.read({ subjects: ["mixed"], from: [1, NaN, 1, -1][number % 4] }));
