@@ -179,6 +179,11 @@ class Mistakes(unittest.TestCase):
             self.server.client.consume("jobs", settings, submit, stop=self.stop)
         self.assertLess(len(submitted), 10)
 
+    def test_a_read_that_is_too_long_for_a_request_is_not_repeated(self) -> None:
+        with self.assertRaises(raftlog.Error) as raised:
+            self.server.client.read("a" * 200_000)
+        self.assertEqual(raised.exception.reason, "INVALID_REQUEST")
+
     def test_a_condition_without_its_subject_is_refused(self) -> None:
         with self.assertRaisesRegex(TypeError, "each subject"):
             self.server.client.append_all([raftlog.NewOperation("x", "orders/1")], conditions=0)  # type: ignore[arg-type]

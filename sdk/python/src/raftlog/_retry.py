@@ -108,6 +108,9 @@ def failure_of(address: str, status: Status) -> Failure:
     info = _error_info(status.details)
     # A proxy gives no reason.
     reason = info.reason or DENIALS.get(code, "")
+    if code == StatusCode.OUT_OF_RANGE and not reason:
+        # The server's gRPC library rejects a request that is too long.
+        reason = "INVALID_REQUEST"
     if reason in KINDS:
         kind = KINDS[reason]
     elif code in DENIALS:
