@@ -99,3 +99,29 @@ fn a_lease_that_runs_during_the_erasure_of_a_finished_operation_stores_no_error(
         }
     }
 }
+
+#[test]
+fn a_damaged_chunk_of_finished_operations_clears_all_errors_and_stops_no_erasure() {
+    let [.., by_tags, _] = erasures();
+    let (mut fixture, lease) = at_second_operation("b/", ConsumerOrder::Subject);
+    park(&mut fixture, &lease);
+    fixture.damaged = Some(2);
+    fixture.erase(by_tags);
+    assert_eq!(has_error(&mut fixture), [false; 2]);
+    fixture.wait(60 * SECOND);
+    let status = fixture.status();
+    assert_eq!((status.parked, status.chunk_damaged), (1, false));
+}
+
+#[test]
+fn an_erasure_of_many_indexes_clears_errors_without_a_read_for_each() {
+    let mut fixture = ConsumerFixture::with(&format!("{}b/1", "- ".repeat(1_000)), filtered(&[], &["b/"]));
+    let lease = fixture.pull(1, 1).remove(0);
+    park(&mut fixture, &lease);
+    let reads = fixture.cost.reads;
+    fixture.erase(ErasureSelection::of_indexes(1..=1_000).unwrap());
+    fixture.wait(2 * SECOND);
+    assert!(fixture.cost.reads < reads + 10, "{:?}", fixture.cost);
+    let queues = fixture.list(fixture.list_request()).queues;
+    assert_eq!((queues[0].error.as_str(), fixture.status().parked), ("", 1));
+}

@@ -5,7 +5,8 @@
 //! there, and each node can tell when its table has no such errors any more.
 //!
 //! An error may also quote an operation that its queue has finished. A queue knows neither the indexes of those, nor the tags of any
-//! operation. So for an erasure by tags or indexes, the consumer reads the tombstones, whose subjects name the queues.
+//! operation. So for an erasure by tags or indexes, the consumer reads the tombstones, whose subjects name the queues. Where it
+//! cannot, it clears the errors of all its queues.
 //!
 //! Reads omit expired operations too, so a cutoff that has passed unfinished operations is applied in the same way.
 
@@ -33,6 +34,9 @@ use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::reads::ConsumerReadState;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::read::{ConsumerReadPurpose, ConsumerReadResult};
+
+/// The tombstone of each index takes a read. If the erasures of one result have more indexes than this, all errors are cleared instead.
+const RESOLVED_INDEXES_MAX: usize = 256;
 
 pub(crate) struct ConsumerErasureHandler<'a> {
     settings: &'a ValidatedConsumerSettings,
@@ -109,7 +113,11 @@ impl<'a> ConsumerErasureHandler<'a> {
                 });
                 let (mut to_resolve, others): (Vec<_>, Vec<_>) =
                     erasures.into_iter().partition(|it| it.tags.is_some());
-                to_resolve.extend(others.iter().filter_map(only_indexes));
+                if others.iter().map(|it| it.indexes.len()).sum::<usize>() > RESOLVED_INDEXES_MAX {
+                    self.clear_all_errors();
+                } else {
+                    to_resolve.extend(others.iter().filter_map(only_indexes));
+                }
                 to_resolve.retain(|it| it.may_select_in(OperationIndex(1), OperationIndex::MAX));
                 self.apply_all(now, to_resolve, others, through, context);
             }
@@ -163,10 +171,18 @@ impl<'a> ConsumerErasureHandler<'a> {
         context: &ConsumerContext,
     ) {
         self.reads.end_erasures();
-        let ConsumerReadResult::Operations { operations, through } = found else {
-            return;
+        let through = match found {
+            ConsumerReadResult::Operations { operations, through } => {
+                self.apply_tombstones(now, &operations);
+                through
+            }
+            // A damaged chunk whose operations the consumer has finished must not stop it.
+            ConsumerReadResult::Damaged if let Some(finished) = self.finished_range_end() => {
+                self.clear_all_errors();
+                finished
+            }
+            _ => return,
         };
-        self.apply_tombstones(now, &operations);
         let Some(mut unresolved) = self.erasures.unresolved.take() else {
             return;
         };
@@ -181,6 +197,22 @@ impl<'a> ConsumerErasureHandler<'a> {
                 unresolved.through,
                 context,
             );
+        }
+    }
+
+    /// The operation before the oldest of any queue, if the next read of tombstones begins at or before it.
+    fn finished_range_end(&self) -> Option<OperationIndex> {
+        let oldest = self.backlog.queues.cohorts().map(|it| it.oldest.reported_index());
+        let unfinished = oldest.min().unwrap_or(OperationIndex::MAX);
+        (self.erasures.unresolved.as_ref()?.next < unfinished).then(|| unfinished - 1)
+    }
+
+    fn clear_all_errors(&mut self) {
+        let queues = &mut self.backlog.queues;
+        let active = queues.select(|_, queue| !queue.error.is_empty());
+        let dormant = queues.select_dormant(|row| !row.error().is_empty());
+        for subject in active.iter().chain(&dormant) {
+            queues.edit(subject, |queue| queue.error.clear());
         }
     }
 

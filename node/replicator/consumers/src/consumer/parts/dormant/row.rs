@@ -126,7 +126,7 @@ impl DormantQueue {
         &self.text[..usize::from(self.subject_bytes)]
     }
 
-    fn error(&self) -> &str {
+    pub(crate) fn error(&self) -> &str {
         self.shared_error
             .as_deref()
             .map_or(&self.text[usize::from(self.subject_bytes)..], String::as_str)
