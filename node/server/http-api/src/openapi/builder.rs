@@ -87,7 +87,6 @@ impl OpenApiBuilder {
         };
         *builder.json() = operation;
         builder.problems(problems::OF_EVERY_REQUEST);
-        builder.without_document(&problems::HEAD_TOO_LONG);
         if route.body_max > 0 {
             builder.problems(problems::OF_EVERY_BODY);
         }
@@ -233,10 +232,11 @@ impl OpenApiOperationBuilder<'_> {
         }
     }
 
-    fn without_document(&mut self, problem: &OpenApiErrorResponse) {
+    /// Only for an operation that has a response without content anyway. In generated TypeScript, the data of any other would become optional.
+    pub(super) fn problem_without_document(&mut self, problem: &OpenApiErrorResponse) -> &mut Self {
         let response = json!({"description": problem.description});
         let reference = self.api.component("responses", problem.name, response);
-        self.set(&["responses", &problem.status.to_string()], reference);
+        self.set(&["responses", &problem.status.to_string()], reference)
     }
 
     fn set(&mut self, path: &[&str], value: impl Into<Value>) -> &mut Self {

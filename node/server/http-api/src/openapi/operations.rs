@@ -62,6 +62,7 @@ fn describe_log(api: &mut OpenApiBuilder) {
             failure sends the event problem.",
         )
         .no_content("The response would follow, but Last-Event-ID or last=0 has already reached to.")
+        .problem_without_document(&problems::HEAD_TOO_LONG)
         .problems(&[problems::NOT_COMMITTED, problems::GONE, problems::UNAVAILABLE]);
     api.operation(&endpoints::READ_OPERATION, "readOperation")
         .summary("Read the bytes of one operation")
