@@ -257,7 +257,9 @@ fn reject(input: NodeInput, outputs: &mut Vec<NodeOutput>) {
             id,
             result: Err(TakeSnapshotError::Unformed),
         },
-        NodeInput::RequestCommitIndex { id } => NodeOutput::CommitIndex { id, index: None },
+        NodeInput::RequestCommitIndex { id } | NodeInput::RequestReadIndex { id } => {
+            NodeOutput::CommitIndex { id, index: None }
+        }
         NodeInput::ReadSnapshot { id, .. } => NodeOutput::SnapshotRead { id, data: None },
         NodeInput::TransferLeadership { id, .. } => NodeOutput::Transferred {
             id,

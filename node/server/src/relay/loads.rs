@@ -175,17 +175,20 @@ impl LogReadRelay {
         }
         let needs_index = reads.iter().any(|read| !read.allow_stale);
         let request = ReadManyRequest { reads };
+        let mut metadata = HeaderMap::new();
         if let Some((term, index)) = self.unconfirmed_read_index().filter(|_| needs_index) {
             // The replicator reads during the round to a majority. If that fails, its response is discarded.
             let confirmed = async { self.confirm_leader(term).await.then_some(()).ok_or(()) };
-            let mut metadata = HeaderMap::new();
-            metadata.insert(READ_INDEX, index.0.into());
-            let loaded = async { Ok(self.load(visibility, &request, metadata, share).await) };
+            let mut unconfirmed = HeaderMap::new();
+            unconfirmed.insert(READ_INDEX, index.0.into());
+            let loaded = async { Ok(self.load(visibility, &request, unconfirmed, share).await) };
             if let Ok(((), outcomes)) = tokio::try_join!(confirmed, loaded) {
                 return outcomes;
             }
+        } else if needs_index && let Some(index) = self.read_index().await {
+            metadata.insert(READ_INDEX, index.0.into());
         }
-        self.load(visibility, &request, HeaderMap::new(), share).await
+        self.load(visibility, &request, metadata, share).await
     }
 
     async fn load(

@@ -163,8 +163,7 @@ impl LogReadRelay {
         }
         let mut metadata = metadata_with(timeout);
         if !request.allow_stale
-            && let Some((term, index)) = self.unconfirmed_read_index()
-            && self.confirm_leader(term).await
+            && let Some(index) = self.read_index().await
         {
             metadata.insert(READ_INDEX, index.0.into());
         }
@@ -172,12 +171,24 @@ impl LogReadRelay {
             .await
     }
 
-    /// On a leader, its term and an index that spares the replicator its request for a read index. All reads of the call must have
-    /// arrived by now, and none may get a result before [`Self::confirm_leader`].
+    /// An index that spares the replicator its request for a read index. All reads of the call must have arrived by now.
+    async fn read_index(&self) -> Option<OperationIndex> {
+        let _permit = self.read_index_requests.try_acquire().ok()?;
+        let index = tokio::time::timeout(READ_INDEX_TIMEOUT, self.core.read_index()).await;
+        index.ok()?.filter(|_| self.feeds_replicator())
+    }
+
+    /// On a leader, its term and what [`Self::read_index`] is likely to return. No read may get a result before [`Self::confirm_leader`].
     fn unconfirmed_read_index(&self) -> Option<(Term, OperationIndex)> {
-        // A replicator whose log the node has not accepted yet must serve no linearizable read.
-        let is_fed = self.core.published().replicator.connected;
-        self.core.leader_commit().with_term().filter(|_| is_fed)
+        self.core
+            .leader_commit()
+            .with_term()
+            .filter(|_| self.feeds_replicator())
+    }
+
+    /// A replicator whose log the node has not accepted yet must serve no linearizable read.
+    fn feeds_replicator(&self) -> bool {
+        self.core.published().replicator.connected
     }
 
     /// Whether this node still led in that term after this call began. The core then reports its commit index to the replicator without

@@ -105,6 +105,11 @@ pub enum NodeInput {
         /// The request's ID.
         id: RequestId,
     },
+    /// The same at any member: a follower asks its leader.
+    RequestReadIndex {
+        /// The request's ID.
+        id: RequestId,
+    },
     /// The process is about to end. If the feature level stores leases, the node begins no further epoch of consumers, and
     /// [`NodeInput::TransferLeadership`] stores the leases even if there is no successor.
     Stopping,
@@ -315,11 +320,11 @@ pub enum NodeOutput {
         /// Whether it was committed.
         result: Result<CommittedProposal, ProposalRejection>,
     },
-    /// The response to [`NodeInput::RequestCommitIndex`].
+    /// The response to [`NodeInput::RequestCommitIndex`] or [`NodeInput::RequestReadIndex`].
     CommitIndex {
         /// The request's ID.
         id: RequestId,
-        /// The last committed operation; `None` if this node does not lead.
+        /// The last committed operation; `None` if no leader has confirmed it, or if this node had to lead and does not.
         index: Option<OperationIndex>,
     },
     /// The response to [`NodeInput::TransferLeadership`].

@@ -373,11 +373,15 @@ impl JoinedNodeCore {
         outputs: &mut Vec<NodeOutput>,
     ) {
         if self.raft.is_leader() {
-            self.replicator.reads.runtime_requests.insert(id);
-            self.raft.read_index(now, id);
+            self.request_read_index(now, id);
         } else {
             outputs.push(NodeOutput::CommitIndex { id, index: None });
         }
+    }
+
+    pub(crate) fn request_read_index(&mut self, now: MonotonicTime, id: RequestId) {
+        self.replicator.reads.runtime_requests.insert(id);
+        self.raft.read_index(now, id);
     }
 
     pub(crate) fn execution_awaited(&mut self, now: MonotonicTime) {

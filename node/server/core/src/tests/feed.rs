@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raftlog_model::ids::OperationIndex;
+use raftlog_raft::message::ReadIndexResponse;
 
 use super::follower::FollowerFixture;
 use super::node::{TestExecutionMode, TestNode, empty_disk, proposal};
@@ -59,6 +60,27 @@ fn watched_replicator_learns_of_each_commit_at_once() {
         .handle(NodeInput::Replicator(ReplicatorStreamEvent::Watched(false)));
     follower.append_operation();
     assert_eq!(follower.reported_commits(), [0; 0]);
+}
+
+#[test]
+fn follower_gets_a_read_index_from_its_leader_and_reports_that_commit_at_once() {
+    let mut follower = FollowerFixture::invited();
+    follower.configure(follower.all());
+    follower.node.connect_replicator(TestExecutionMode::EveryNode);
+    follower.append_operation();
+    follower.append_operation();
+    assert_eq!(follower.reported_commits(), [1]);
+    follower.node.handle(NodeInput::RequestReadIndex { id: 9 });
+    follower.node.run(Duration::ZERO);
+    assert_eq!(
+        follower.node.commit_indexes,
+        [],
+        "its own commit index may be stale"
+    );
+    let index = Some(OperationIndex(2));
+    follower.respond_to_reads(vec![ReadIndexResponse { id: 9, index }]);
+    assert_eq!(follower.node.commit_indexes, [index]);
+    assert_eq!(follower.reported_commits(), [2]);
 }
 
 #[test]

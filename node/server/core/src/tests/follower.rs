@@ -9,7 +9,7 @@ use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, LogIndex, MemberId, Term};
 use raftlog_model::member::RaftMember;
 use raftlog_raft::membership::MembershipConfig;
-use raftlog_raft::message::LogPosition;
+use raftlog_raft::message::{LogPosition, ReadIndexResponse};
 use raftlog_storage::simulated::MemoryDisk;
 
 use super::node::{TestNode, empty_disk};
@@ -88,16 +88,27 @@ impl FollowerFixture {
             .replicated_state()
             .next_entry(previous.index + 1, Term(1), payload);
         self.log.push(entry.clone());
-        self.send(previous, entry, commit);
+        self.send(previous, entry, commit, Vec::new());
     }
 
     /// The leader sends its first entry, which is committed, again.
     pub(super) fn resend_first(&mut self) {
-        let first = self.log.entry(LogIndex(1)).unwrap().clone();
-        self.send(LogPosition::default(), first, LogIndex(1));
+        self.respond_to_reads(Vec::new());
     }
 
-    fn send(&mut self, previous: LogPosition, entry: LogEntry, commit: LogIndex) {
+    /// The same, with responses to requests for a read index.
+    pub(super) fn respond_to_reads(&mut self, responses: Vec<ReadIndexResponse>) {
+        let first = self.log.entry(LogIndex(1)).unwrap().clone();
+        self.send(LogPosition::default(), first, LogIndex(1), responses);
+    }
+
+    fn send(
+        &mut self,
+        previous: LogPosition,
+        entry: LogEntry,
+        commit: LogIndex,
+        read_responses: Vec<ReadIndexResponse>,
+    ) {
         let append = ReplicaAppendEntries {
             previous,
             commit,
@@ -105,7 +116,7 @@ impl FollowerFixture {
             entries: vec![entry].into(),
             heartbeat: false,
             minimum_election_timeout: Duration::from_millis(1_500),
-            read_responses: Vec::new(),
+            read_responses,
             previous_hash: None,
         };
         let message = ReplicaMessage {
