@@ -97,7 +97,8 @@ fn damaged(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
         ),
         consequence: consequence.to_owned(),
         next: format!(
-            "check the disk, and put the file back from a backup of this member; otherwise {replacement}"
+            "see the cause in that replicator's log. If the file is corrupt or missing, check the disk, and put the file back from a backup \
+             of this member; otherwise {replacement}"
         ),
     })
 }

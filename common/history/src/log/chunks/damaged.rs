@@ -14,8 +14,8 @@ pub fn file_of(chunk: ChunkRange) -> DataFileName {
 /// A chunk that is damaged, missing, foreign or outdated.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "the replicator's file {} with the operations {} to {} is corrupt: {problem}; read at another member, and {}",
-    file_of(*.chunk), .chunk.first, .chunk.last, .problem.remedy()
+    "the replicator's file {} with the operations {} to {} {}: {problem}; read at another member, and {}",
+    file_of(*.chunk), .chunk.first, .chunk.last, .problem.verdict(), .problem.remedy()
 )]
 pub struct DamagedChunk {
     /// The chunk. Missing chunks that adjoin count as one.
@@ -44,12 +44,25 @@ pub(in crate::log) enum ChunkFileError {
 }
 
 impl ChunkFileError {
-    fn remedy(&self) -> &'static str {
-        if *self == Self::Outdated {
-            return "wait until this one has erased the data again, which 'raftctl erase status' shows";
+    /// The file may be intact if the system fails to read it, as with too many open files.
+    fn verdict(&self) -> &'static str {
+        match self {
+            Self::Unreadable(_) => "is unreadable",
+            _ => "is corrupt",
         }
-        "put the file back from a backup of this one, or replace this one with 'raftctl member replace NODE' and an empty replicator, \
-         if 'raftctl status' shows another member with the whole history"
+    }
+
+    fn remedy(&self) -> &'static str {
+        match self {
+            Self::Outdated => {
+                "wait until this one has erased the data again, which 'raftctl erase status' shows"
+            }
+            Self::Unreadable(_) => "remove that cause, or replace this member if its disk is failing",
+            _ => {
+                "put the file back from a backup of this one, or replace this one with 'raftctl member replace NODE' and an empty \
+                 replicator, if 'raftctl status' shows another member with the whole history"
+            }
+        }
     }
 }
 
@@ -86,4 +99,31 @@ pub(super) fn check_whole(
     let (head, _) = raftlog_chunk::verify(bytes)?;
     check_head(&head, owner, chunk)?;
     Ok(head)
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_model::ids::OperationIndex;
+
+    use super::*;
+
+    #[test]
+    fn a_file_that_the_system_cannot_open_is_not_called_corrupt() {
+        let error = DiskError {
+            kind: DiskErrorKind::Failed,
+            message: "too many open files".to_owned(),
+        };
+        let damaged = DamagedChunk {
+            chunk: ChunkRange {
+                first: OperationIndex(1),
+                last: OperationIndex(2),
+            },
+            problem: error.into(),
+        };
+        let text = damaged.to_string();
+        assert!(
+            text.contains("is unreadable: too many open files") && !text.contains("backup"),
+            "{text}"
+        );
+    }
 }
