@@ -204,7 +204,7 @@ fn pool_and_rounds_of_checkpoints_keep_their_rules_under_faults() {
 /// copy the seeds that the test prints with `--nocapture`.
 #[test]
 fn consumers_keep_their_rules_in_clusters_with_faults() {
-    const FIRST_SEEDS: &[u64] = &[666, 678, 684, 708];
+    const FIRST_SEEDS: &[u64] = &[642, 666, 714];
     let options = |seed| SimOptions::draw(seed).with_consumers();
     let mut candidates = FIRST_SEEDS.iter().copied().chain(0..3_000).filter_map(options);
     let mut runs = BTreeMap::new();
