@@ -214,6 +214,23 @@ function toBatch(address: string, arrived: readonly ServerEvent[], resumeToken: 
   return { batch };
 }
 
+/** A piece of a response may end within a submission. Its operations then wait for the rest, or for progress that shows that none matches. */
+class WholeSubmissions {
+  #held: Followed[] = [];
+
+  /** The operations that may be returned now, unless all of this batch has to wait. */
+  add({ operations: arrived, resumeToken }: ArrivedBatch, isLast: boolean): ArrivedBatch | undefined {
+    const operations = [...this.#held, ...arrived];
+    const last = operations.at(-1);
+    this.#held = [];
+    if (isLast || !last?.submissionContinues || last.resumeToken !== resumeToken) return { operations, resumeToken };
+    // With a filter, the end of an earlier submission may be missing. All operations of a submission have the same time.
+    const before = operations.findLast((it) => !it.submissionContinues || it.time !== last.time);
+    this.#held = operations.splice(before ? operations.indexOf(before) + 1 : 0);
+    return before && { operations, resumeToken: before.resumeToken };
+  }
+}
+
 export async function* follow(cluster: Cluster, selection: Selection, options: FollowOptions): AsyncGenerator<Followed, void> {
   for await (const { operations } of followBatches(cluster, selection, options)) {
     for (const operation of operations) {
@@ -232,6 +249,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
   let { resumeToken = "" } = options;
   let attempts = new Attempts(cluster);
   const expiry = new ExpiryTracker(selection);
+  const submissions = new WholeSubmissions();
   let warnAt = 0;
   let hasConnected = false;
   while (!signal?.aborted) {
@@ -253,7 +271,8 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
         if (batch.operations.length > 0 || batch.resumeToken !== resumeToken) {
           resumeToken = batch.resumeToken;
           attempts = new Attempts(cluster);
-          yield { ...batch, searchedThrough: indexOf(resumeToken), ...expiry.result };
+          const whole = submissions.add(batch, isLast);
+          if (whole) yield { ...whole, searchedThrough: indexOf(whole.resumeToken), ...expiry.result };
         }
         if (isLast) return;
         if (ending) throw ending;

@@ -2,6 +2,7 @@ package io.raftlog;
 
 import java.io.ByteArrayOutputStream;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.Map;
@@ -21,10 +22,20 @@ final class WatchFeed {
   private static final String ACTION = "watch";
 
   /** An operation or mere progress, and the token that continues after it. */
-  record Step(Optional<Operation> operation, String resumeToken) {}
+  record Step(Optional<Operation> operation, String resumeToken) {
+    Optional<Instant> time() {
+      return operation.map(Operation::time);
+    }
+  }
 
-  /** The steps that the caller has not taken yet, from one piece of a response. */
+  /** The steps that the caller has not taken yet. They end with a submission. */
   final Deque<Step> steps = new ArrayDeque<>();
+
+  /**
+   * The operations of a submission that continues. They wait for the rest, or for progress that
+   * shows that none of it matches.
+   */
+  private final Deque<Step> held = new ArrayDeque<>();
 
   final ExpiryTracker expiry;
   private final Cluster cluster;
@@ -171,10 +182,26 @@ final class WatchFeed {
       return;
     }
     resumeToken = token;
-    steps.add(new Step(operation, token));
     attempts = new Attempts(cluster);
     isComplete =
         operation.isPresent() && selection.to.equals(OptionalLong.of(operation.get().index()));
+    add(new Step(operation, token));
+  }
+
+  private void add(Step step) {
+    // With a filter, the end of a submission may be missing. All its operations have the same time.
+    if (!held.isEmpty() && !held.element().time().equals(step.time())) {
+      release();
+    }
+    held.add(step);
+    if (isComplete || !step.operation().map(Operation::submissionContinues).orElse(false)) {
+      release();
+    }
+  }
+
+  private void release() {
+    steps.addAll(held);
+    held.clear();
   }
 
   private void fail(Failure failure) {

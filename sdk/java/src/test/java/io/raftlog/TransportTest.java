@@ -13,6 +13,7 @@ import java.net.ProxySelector;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -318,6 +319,34 @@ class TransportTest {
     Socket socket = respond("\r\n\r\n", UNFINISHED + EVENT);
     assertNull(watch.stream().parallel().spliterator().trySplit());
     assertEquals(7, watch.stream().parallel().findFirst().orElseThrow().index());
+    awaitEnd(socket);
+  }
+
+  private static String event(int index, int second, boolean continues) {
+    String time = "\"time\":\"2026-01-31T12:00:0" + second + "Z\"";
+    String rest = "\"data\":\"a\",\"submission_continues\":" + continues;
+    return "id: " + index + "\ndata: {\"index\":" + index + "," + time + "," + rest + "}\n\n";
+  }
+
+  @Test
+  void aBatchEndsWithASubmission() throws Exception {
+    Watch watch = client.watch(Selection.builder().to(8).build());
+    assertFalse(watch.poll(Duration.ZERO).isPresent());
+    Socket socket = respond("\r\n\r\n", UNFINISHED);
+    var batches = watch.batches().iterator();
+    List<String> seen = new ArrayList<>();
+    for (String piece :
+        List.of(
+            event(1, 1, true) + event(3, 2, true),
+            event(4, 2, false) + event(6, 3, true),
+            "id: 7\nevent: position\ndata:\n\n",
+            event(8, 4, true))) {
+      socket.getOutputStream().write(piece.getBytes(UTF_8));
+      Batch batch = batches.next();
+      var indexes = batch.operations().stream().map(Operation::index).toList();
+      seen.add(indexes + " then " + batch.resumeToken());
+    }
+    assertEquals(List.of("[1] then 1", "[3, 4] then 4", "[6] then 7", "[8] then 8"), seen);
     awaitEnd(socket);
   }
 }
