@@ -249,7 +249,7 @@ impl NodeCore {
             NodeInput::OperationHashed { id, hash } => member.raft_mut().first_copy_hashed(now, id, hash),
             NodeInput::ExecutionAwaited => member.execution_awaited(now),
             NodeInput::RequestCommitIndex { id } => member.request_commit_index(now, id, outputs),
-            NodeInput::RequestReadIndex { id } => member.request_read_index(now, id),
+            NodeInput::RequestReadIndex { id } => member.request_read_index(now, id, outputs),
             NodeInput::Stopping => member.prepare_stop(),
             NodeInput::TransferLeadership { id, target } => {
                 member.transfer_leadership(now, id, target, outputs);

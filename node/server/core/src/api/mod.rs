@@ -105,7 +105,7 @@ pub enum NodeInput {
         /// The request's ID.
         id: RequestId,
     },
-    /// The same at any member: a follower asks its leader.
+    /// The same at any member that feeds its replicator: a follower asks its leader.
     RequestReadIndex {
         /// The request's ID.
         id: RequestId,
@@ -324,7 +324,7 @@ pub enum NodeOutput {
     CommitIndex {
         /// The request's ID.
         id: RequestId,
-        /// The last committed operation; `None` if no leader has confirmed it, or if this node had to lead and does not.
+        /// The last committed operation; `None` if no leader has confirmed it, or if this node may not ask.
         index: Option<OperationIndex>,
     },
     /// The response to [`NodeInput::TransferLeadership`].

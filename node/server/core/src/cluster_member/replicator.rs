@@ -372,16 +372,32 @@ impl JoinedNodeCore {
         id: RequestId,
         outputs: &mut Vec<NodeOutput>,
     ) {
-        if self.raft.is_leader() {
-            self.request_read_index(now, id);
+        self.request_index_if(self.raft.is_leader(), now, id, outputs);
+    }
+
+    pub(crate) fn request_read_index(
+        &mut self,
+        now: MonotonicTime,
+        id: RequestId,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
+        // A replicator that restores a snapshot would keep the read waiting for that index. Without one, it rejects the read at once.
+        self.request_index_if(self.replicator.feed.is_fed(), now, id, outputs);
+    }
+
+    fn request_index_if(
+        &mut self,
+        is_usable: bool,
+        now: MonotonicTime,
+        id: RequestId,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
+        if is_usable {
+            self.replicator.reads.runtime_requests.insert(id);
+            self.raft.read_index(now, id);
         } else {
             outputs.push(NodeOutput::CommitIndex { id, index: None });
         }
-    }
-
-    pub(crate) fn request_read_index(&mut self, now: MonotonicTime, id: RequestId) {
-        self.replicator.reads.runtime_requests.insert(id);
-        self.raft.read_index(now, id);
     }
 
     pub(crate) fn execution_awaited(&mut self, now: MonotonicTime) {

@@ -66,6 +66,13 @@ fn watched_replicator_learns_of_each_commit_at_once() {
 fn follower_gets_a_read_index_from_its_leader_and_reports_that_commit_at_once() {
     let mut follower = FollowerFixture::invited();
     follower.configure(follower.all());
+    follower.node.handle(NodeInput::RequestReadIndex { id: 8 });
+    follower.node.run(Duration::ZERO);
+    assert_eq!(
+        follower.node.commit_indexes.pop(),
+        Some(None),
+        "it feeds no replicator"
+    );
     follower.node.connect_replicator(TestExecutionMode::EveryNode);
     follower.append_operation();
     follower.append_operation();
