@@ -232,7 +232,7 @@ class WholeSubmissions {
 }
 
 export async function* follow(cluster: Cluster, selection: Selection, options: FollowOptions): AsyncGenerator<Followed, void> {
-  for await (const { operations } of followBatches(cluster, selection, options)) {
+  for await (const { operations } of batches(cluster, selection, options, "anywhere")) {
     for (const operation of operations) {
       if (options.signal?.aborted) return;
       yield operation;
@@ -240,7 +240,11 @@ export async function* follow(cluster: Cluster, selection: Selection, options: F
   }
 }
 
-export async function* followBatches(cluster: Cluster, selection: Selection, options: FollowOptions): AsyncGenerator<Batch, void> {
+export function followBatches(cluster: Cluster, selection: Selection, options: FollowOptions): AsyncGenerator<Batch, void> {
+  return batches(cluster, selection, options, "with a submission");
+}
+
+async function* batches(cluster: Cluster, selection: Selection, options: FollowOptions, ending: "anywhere" | "with a submission"): AsyncGenerator<Batch, void> {
   const { signal } = options;
   checkFilter(selection, options);
   const mistake = options.resumeToken === undefined && strayKey("resumeToken", "the second argument", [selection, options]);
@@ -249,7 +253,6 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
   let { resumeToken = "" } = options;
   let attempts = new Attempts(cluster);
   const expiry = new ExpiryTracker(selection);
-  const submissions = new WholeSubmissions();
   let warnAt = 0;
   let hasConnected = false;
   while (!signal?.aborted) {
@@ -264,18 +267,22 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
       expiry.observe(response.headers.get("raftlog-expired-through"), response.headers.get("raftlog-expiry-checksum"));
       // The stream has reached `to`.
       if (response.status === 204 || !response.body) return;
+      // What this response leaves unfinished is read again, because it may be erased before the next.
+      const submissions = new WholeSubmissions();
+      let arrivedToken = resumeToken;
       for await (const arrived of events(response.body, limit)) {
         if (signal?.aborted) return;
-        const { batch, failure: ending } = toBatch(address, arrived, resumeToken);
-        const isLast = batch.operations.some(({ index }) => index === selection.to);
-        if (batch.operations.length > 0 || batch.resumeToken !== resumeToken) {
-          resumeToken = batch.resumeToken;
+        const { batch, failure: closing } = toBatch(address, arrived, arrivedToken);
+        const isLast = batch.operations.some(({ index }) => index === Number(selection.to));
+        arrivedToken = batch.resumeToken;
+        const whole = ending === "anywhere" ? batch : submissions.add(batch, isLast);
+        if (whole && (whole.operations.length > 0 || whole.resumeToken !== resumeToken)) {
+          resumeToken = whole.resumeToken;
           attempts = new Attempts(cluster);
-          const whole = submissions.add(batch, isLast);
-          if (whole) yield { ...whole, searchedThrough: indexOf(whole.resumeToken), ...expiry.result };
+          yield { ...whole, searchedThrough: indexOf(resumeToken), ...expiry.result };
         }
         if (isLast) return;
-        if (ending) throw ending;
+        if (closing) throw closing;
       }
     } catch (error) {
       failure = cluster.toFailure(address, error);

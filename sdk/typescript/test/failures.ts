@@ -186,17 +186,21 @@ await test("a filter that is too long for a URL is refused with its cause", PATI
 await test("a batch ends with a submission, also if the response breaks within one", PATIENCE, async (t) => {
   const event = (index: number, time: string, continues: boolean): string =>
     `id: ${index}\ndata: ${JSON.stringify({ index, time, data: "a", submission_continues: continues })}\n\n`;
-  const responses = [
-    event(1, "first", true) + event(3, "second", true),
-    event(4, "second", true),
-    event(5, "second", false) + event(6, "third", true),
-    "id: 7\nevent: position\ndata:\n\n",
-    event(8, "fourth", true),
-  ];
-  const server = createServer((_, response) => void response.end(responses.shift()));
+  const responses: Record<string, string> = {
+    "": event(1, "first", true) + event(3, "second", true),
+    "1": event(3, "second", true) + event(4, "second", false) + event(6, "third", true),
+    "4": event(6, "third", true) + "id: 7\nevent: position\ndata:\n\n",
+    "7": event(8, "fourth", true),
+  };
+  const server = createServer(({ headers }, response) => void response.end(responses[String(headers["last-event-id"] ?? "")]));
+  const client = new Client(await listen(t, server), { logger });
   const batches = [];
-  for await (const { operations, resumeToken } of new Client(await listen(t, server), { logger }).followBatches({ to: 8 })) {
+  for await (const { operations, resumeToken } of client.followBatches({ to: 8 })) {
     batches.push(`${operations.map(({ index }) => index).join()} then ${resumeToken}`);
   }
-  assert.deepEqual(batches, ["1 then 1", "3,4,5 then 5", "6 then 7", "8 then 8"]);
+  assert.deepEqual(batches, ["1 then 1", "3,4 then 4", "6 then 7", "8 then 8"]);
+
+  const single = client.follow({});
+  assert.deepEqual([(await single.next()).value?.index, (await single.next()).value?.resumeToken], [1, "3"]);
+  await single.return();
 });

@@ -85,7 +85,7 @@ public final class Watch implements Iterable<Operation>, AutoCloseable {
    * out of retention.
    */
   public Iterable<Batch> batches() {
-    return () -> new WaitingIterator<>(feed::await, this::takeBatch);
+    return () -> new WaitingIterator<>(feed::awaitSubmissions, this::takeBatch);
   }
 
   /**

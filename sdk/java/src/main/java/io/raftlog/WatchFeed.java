@@ -28,14 +28,18 @@ final class WatchFeed {
     }
   }
 
-  /** The steps that the caller has not taken yet. They end with a submission. */
+  /** The steps that the caller has not taken yet. */
   final Deque<Step> steps = new ArrayDeque<>();
 
   /**
    * The operations of a submission that continues. They wait for the rest, or for progress that
-   * shows that none of it matches.
+   * shows that none of it matches. After a failure they are read again, because they may be erased
+   * meanwhile.
    */
   private final Deque<Step> held = new ArrayDeque<>();
+
+  /** Set for a caller that takes batches. Otherwise no step is held. */
+  private boolean endsWithSubmissions;
 
   final ExpiryTracker expiry;
   private final Cluster cluster;
@@ -90,6 +94,12 @@ final class WatchFeed {
     } catch (InterruptedException error) {
       throw Cluster.interrupted(ACTION, error);
     }
+  }
+
+  /** Like {@link #await}, for steps that end with a submission. */
+  boolean awaitSubmissions(Deadline deadline) {
+    endsWithSubmissions = true;
+    return await(deadline);
   }
 
   private void advance(Deadline deadline) throws InterruptedException {
@@ -177,12 +187,11 @@ final class WatchFeed {
         name.isEmpty() && !data.isEmpty()
             ? Optional.of(Operation.fromJson(Json.parse(data)))
             : Optional.empty();
-    String token = event.getOrDefault("id", resumeToken);
-    if (operation.isEmpty() && token.equals(resumeToken)) {
+    String previous = held.isEmpty() ? resumeToken : held.getLast().resumeToken();
+    String token = event.getOrDefault("id", previous);
+    if (operation.isEmpty() && token.equals(previous)) {
       return;
     }
-    resumeToken = token;
-    attempts = new Attempts(cluster);
     isComplete =
         operation.isPresent() && selection.to.equals(OptionalLong.of(operation.get().index()));
     add(new Step(operation, token));
@@ -194,12 +203,15 @@ final class WatchFeed {
       release();
     }
     held.add(step);
-    if (isComplete || !step.operation().map(Operation::submissionContinues).orElse(false)) {
+    boolean continues = step.operation().map(Operation::submissionContinues).orElse(false);
+    if (isComplete || !continues || !endsWithSubmissions) {
       release();
     }
   }
 
   private void release() {
+    resumeToken = held.getLast().resumeToken();
+    attempts = new Attempts(cluster);
     steps.addAll(held);
     held.clear();
   }
@@ -208,6 +220,7 @@ final class WatchFeed {
     String address = exchange.address();
     exchange.close();
     exchange = null;
+    held.clear();
     if (isClosed()) {
       return;
     }
