@@ -134,13 +134,6 @@ pub(crate) struct NodeCoreHandle {
     pool_capacity: QueuePoolCapacity,
 }
 
-fn commit_index_in(output: Option<NodeOutput>) -> Option<OperationIndex> {
-    match output {
-        Some(NodeOutput::CommitIndex { index, .. }) => index,
-        _ => None,
-    }
-}
-
 impl NodeCoreHandle {
     pub(crate) fn new(
         commands: mpsc::Sender<NodeCoreCommand>,
@@ -272,12 +265,20 @@ impl NodeCoreHandle {
 
     /// The commit index of this leader, which its replicator then learns at once. Returns `None` unless the node can confirm that it leads.
     pub(crate) async fn confirmed_commit_index(&self) -> Option<OperationIndex> {
-        commit_index_in(self.request(|id| NodeInput::RequestCommitIndex { id }).await)
+        self.request_index(|id| NodeInput::RequestCommitIndex { id })
+            .await
     }
 
     /// The same at any member: a follower asks its leader.
     pub(crate) async fn read_index(&self) -> Option<OperationIndex> {
-        commit_index_in(self.request(|id| NodeInput::RequestReadIndex { id }).await)
+        self.request_index(|id| NodeInput::RequestReadIndex { id }).await
+    }
+
+    async fn request_index(&self, input: fn(RequestId) -> NodeInput) -> Option<OperationIndex> {
+        match self.request(input).await {
+            Some(NodeOutput::CommitIndex { index, .. }) => index,
+            _ => None,
+        }
     }
 
     /// A receiver of the leader that this node knows. Unlike [`Self::watch`], it does not wake its tasks while indexes change.
