@@ -11,6 +11,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prost::Message as _;
 use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
+use raftlog_model::ids::OperationIndex;
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetReservation};
 use raftlog_net::streams::StreamSlot;
 use raftlog_net::streams::loads::{EncodedReadOutcome, EncodedReadOutcomes, LOADS_MAX, is_load};
@@ -175,29 +176,31 @@ impl LogReadRelay {
         }
         let needs_index = reads.iter().any(|read| !read.allow_stale);
         let request = ReadManyRequest { reads };
-        let mut metadata = HeaderMap::new();
+        let mut read_index = None;
         if let Some((term, index)) = self.unconfirmed_read_index().filter(|_| needs_index) {
             // The replicator reads during the round to a majority. If that fails, its response is discarded.
             let confirmed = async { self.confirm_leader(term).await.then_some(()).ok_or(()) };
-            let mut unconfirmed = HeaderMap::new();
-            unconfirmed.insert(READ_INDEX, index.0.into());
-            let loaded = async { Ok(self.load(visibility, &request, unconfirmed, share).await) };
+            let loaded = async { Ok(self.load(visibility, &request, Some(index), share).await) };
             if let Ok(((), outcomes)) = tokio::try_join!(confirmed, loaded) {
                 return outcomes;
             }
-        } else if needs_index && let Some(index) = self.read_index().await {
-            metadata.insert(READ_INDEX, index.0.into());
+        } else if needs_index {
+            read_index = self.read_index().await;
         }
-        self.load(visibility, &request, metadata, share).await
+        self.load(visibility, &request, read_index, share).await
     }
 
     async fn load(
         &self,
         visibility: AuthorizedReadScope,
         request: &ReadManyRequest,
-        metadata: HeaderMap,
+        read_index: Option<OperationIndex>,
         share: &mut MemoryBudgetReservation,
     ) -> Result<Vec<EncodedReadOutcome>, Status> {
+        let mut metadata = HeaderMap::new();
+        if let Some(index) = read_index {
+            metadata.insert(READ_INDEX, index.0.into());
+        }
         let client = ClientFairnessKey::default();
         let lane = ReadRelayWindowClass::Wide;
         let response = self

@@ -173,9 +173,17 @@ impl LogReadRelay {
 
     /// An index that spares the replicator its request for a read index. All reads of the call must have arrived by now.
     async fn read_index(&self) -> Option<OperationIndex> {
+        let index = self.within_request_limits(self.core.read_index()).await;
+        index.filter(|_| self.replicator_is_connected())
+    }
+
+    /// Runs a request to the core within the limits on the number and the duration of such requests.
+    async fn within_request_limits(
+        &self,
+        request: impl Future<Output = Option<OperationIndex>>,
+    ) -> Option<OperationIndex> {
         let _permit = self.read_index_requests.try_acquire().ok()?;
-        let index = tokio::time::timeout(READ_INDEX_TIMEOUT, self.core.read_index()).await;
-        index.ok()?.filter(|_| self.feeds_replicator())
+        tokio::time::timeout(READ_INDEX_TIMEOUT, request).await.ok()?
     }
 
     /// On a leader, its term and what [`Self::read_index`] is likely to return. No read may get a result before [`Self::confirm_leader`].
@@ -183,23 +191,22 @@ impl LogReadRelay {
         self.core
             .leader_commit()
             .with_term()
-            .filter(|_| self.feeds_replicator())
+            .filter(|_| self.replicator_is_connected())
     }
 
     /// A replicator whose log the node has not accepted yet must serve no linearizable read.
-    fn feeds_replicator(&self) -> bool {
+    fn replicator_is_connected(&self) -> bool {
         self.core.published().replicator.connected
     }
 
     /// Whether this node still led in that term after this call began. The core then reports its commit index to the replicator without
     /// the usual delay.
     async fn confirm_leader(&self, term: Term) -> bool {
-        let Ok(_permit) = self.read_index_requests.try_acquire() else {
-            return false;
-        };
-        let confirmed = tokio::time::timeout(READ_INDEX_TIMEOUT, self.core.confirmed_commit_index()).await;
+        let confirmed = self
+            .within_request_limits(self.core.confirmed_commit_index())
+            .await;
         let current = self.core.leader_commit().with_term();
-        matches!(confirmed, Ok(Some(_))) && current.is_some_and(|(current, _)| current == term)
+        confirmed.is_some() && current.is_some_and(|(current, _)| current == term)
     }
 
     /// The body of the response to `Watch` or `ListSubjects`, as the replicator has encoded it.
