@@ -45,9 +45,9 @@ impl AccessGuard {
         let groups: BTreeSet<&str> = groups.collect();
         forbidden(&format!(
             "the consumer has subjects that {identity} may not consume and read: declare a filter within the client's prefixes, or have an \
-             administrator give up the pending work of other subjects, and narrow or delete a consumer that exists; the access rule {} \
-             would allow it",
-            self.granted(identity).rule_with(&TO_CONSUME, groups.into_iter())
+             administrator give up the pending work of other subjects, and narrow or delete a consumer that exists; {}",
+            self.granted(identity)
+                .advice_with(&TO_CONSUME, groups.into_iter())
         ))
     }
 

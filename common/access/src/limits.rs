@@ -121,9 +121,9 @@ impl PrefixAccessLimits {
             return Ok(());
         }
         let Self { identity, .. } = self;
-        let rule = self.granted.rule(&[needed], text);
+        let advice = self.granted.advice(&[needed], text);
         Err(forbidden(&format!(
-            "{what} is outside the prefixes that {identity} may {needed}: the access rule {rule} would allow it"
+            "{what} is outside the prefixes that {identity} may {needed}: {advice}"
         )))
     }
 

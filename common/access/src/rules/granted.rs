@@ -19,6 +19,8 @@ pub(super) type PrefixesByPermission = [SubjectPrefixSet; 3];
 pub(crate) struct GrantedPermissions {
     /// The name for a rule that a rejection proposes.
     pub(super) who: Option<AccessPrincipal>,
+    /// See [`AccessRules::default_namespace`](super::AccessRules).
+    pub(super) default_namespace: Option<Arc<str>>,
     pub(crate) unlimited: PermissionSet,
     /// The prefixes to which permissions are limited, with an item for each name of the client that has a rule with prefixes.
     pub(super) limited: Vec<Arc<PrefixesByPermission>>,
@@ -28,6 +30,7 @@ impl GrantedPermissions {
     /// The permissions that a client has without access rules.
     pub(crate) const ALL: Self = Self {
         who: None,
+        default_namespace: None,
         unlimited: PermissionSet::ALL,
         limited: Vec::new(),
     };
@@ -64,18 +67,18 @@ impl GrantedPermissions {
         self.common(permissions).next().is_some()
     }
 
-    /// The rule that gives the client these permissions for a subject or prefix, or for all subjects if that is empty.
-    pub(crate) fn rule(&self, permissions: &[Permission], text: &str) -> String {
+    /// Proposes the rule that gives the client these permissions for a subject or prefix, or for all subjects if that is empty.
+    pub(crate) fn advice(&self, permissions: &[Permission], text: &str) -> String {
         let is_shared = |beginning: &str| {
             let mut sets = self.limited.iter().flat_map(|sets| sets.iter());
             sets.any(|set| set.extend_beyond(beginning) && !set.cover(beginning))
         };
         let prefix = Some(proposed(owning_prefix(text), is_shared)).filter(|prefix| !prefix.is_empty());
-        self.rule_with(permissions, prefix.into_iter())
+        self.advice_with(permissions, prefix.into_iter())
     }
 
-    /// The rule that gives the client these permissions for exactly these prefixes, or for all subjects if there are none.
-    pub(crate) fn rule_with<'a>(
+    /// Proposes the rule that gives the client these permissions for exactly these prefixes, or for all subjects if there are none.
+    pub(crate) fn advice_with<'a>(
         &self,
         permissions: &[Permission],
         prefixes: impl Iterator<Item = &'a str>,
@@ -91,7 +94,13 @@ impl GrantedPermissions {
             .as_ref()
             .map_or_else(|| "...".to_owned(), ToString::to_string);
         let may: Vec<String> = permissions.iter().map(ToString::to_string).collect();
-        format!("{{who: {who}, may: [{}]{prefixes}}}", may.join(", "))
+        let may = may.join(", ");
+        let keep_default = self.default_namespace.as_ref().map_or_default(|namespace| {
+            format!(
+                "; a first rule in spec.access replaces the default, so add one that lets {namespace}/* submit, read and consume too"
+            )
+        });
+        format!("the access rule {{who: {who}, may: [{may}]{prefixes}}} would allow it{keep_default}")
     }
 
     /// The rejection message for a request that no rule with prefixes can allow.
@@ -102,8 +111,8 @@ impl GrantedPermissions {
             "does not have it"
         };
         format!(
-            "{what} needs the permission {needed} for all subjects, and {identity} {has}: the access rule {} would allow it",
-            self.rule(&[needed], "")
+            "{what} needs the permission {needed} for all subjects, and {identity} {has}: {}",
+            self.advice(&[needed], "")
         )
     }
 }

@@ -114,8 +114,13 @@ pub(crate) struct TokenSettings {
 impl TokenSettings {
     /// The ServiceAccount that the operator gives the web UI of the cluster.
     fn console_account(&self) -> Option<String> {
-        let cluster = self.audience.strip_prefix("raftlog.io/")?;
-        Some(format!("{cluster}-console"))
+        let (namespace, name) = self.cluster()?;
+        Some(format!("{namespace}/{name}-console"))
+    }
+
+    /// The namespace and the name of the RaftCluster.
+    fn cluster(&self) -> Option<(&str, &str)> {
+        self.audience.strip_prefix("raftlog.io/")?.split_once('/')
     }
 }
 
@@ -157,6 +162,8 @@ pub struct AccessRules {
     are_for_certificates: bool,
     /// See [`TokenSettings::console_account`].
     console: Option<String>,
+    /// The namespace of the RaftCluster, if the rules are those that the operator writes for a spec without any.
+    default_namespace: Option<Arc<str>>,
 }
 
 /// A call that the rules do not allow.
@@ -281,7 +288,20 @@ impl AccessFile {
             revoked,
             are_for_certificates: false,
             console: self.tokens.as_ref().and_then(TokenSettings::console_account),
+            default_namespace: self.default_namespace().map(Arc::from),
         }))
+    }
+
+    /// By default, the operator admits the cluster's namespace, and after that only the accounts of its own workloads.
+    fn default_namespace(&self) -> Option<&str> {
+        let (namespace, name) = self.tokens.as_ref()?.cluster()?;
+        let (first, others) = self.rules.as_ref()?.split_first()?;
+        let is_for = |rule: &AccessFileRule, account: &str| {
+            rule.who.service_account == Some(format!("{namespace}/{account}")) && rule.prefixes.is_none()
+        };
+        let is_of_workload = |rule| is_for(rule, name) || is_for(rule, &format!("{name}-archive"));
+        let is_default = is_for(first, "*") && first.may == LIMITABLE && others.iter().all(is_of_workload);
+        is_default.then_some(namespace)
     }
 
     fn revoked_clients(&self) -> Result<HashSet<AccessPrincipal>, AccessFileError> {
@@ -420,6 +440,7 @@ impl AccessRules {
             unlimited: self.of(identity),
             limited: limited.filter(|_| !is_revoked).cloned().collect(),
             who: self.name_to_propose(&names).cloned(),
+            default_namespace: self.default_namespace.clone(),
         }
     }
 
@@ -505,15 +526,14 @@ impl AccessRules {
                 if let Some(own) = TO_CONSUME.iter().find_map(|it| granted.prefixes(&[*it]).pop()) =>
             {
                 format!(
-                    "{method} needs the permissions consume and read for the same subjects, which {identity} does not have: the access rule {} \
-                 would allow it",
-                    granted.rule(&TO_CONSUME, &own)
+                    "{method} needs the permissions consume and read for the same subjects, which {identity} does not have: {}",
+                    granted.advice(&TO_CONSUME, &own)
                 )
             }
             _ if granted.has_prefixes(&[lacking]) => granted.needs_all(identity, lacking, method),
             _ if granted.who.is_some() => format!(
-                "{method} needs the permission {lacking}, which {identity} does not have: the access rule {} would allow it",
-                granted.rule(&[lacking], "")
+                "{method} needs the permission {lacking}, which {identity} does not have: {}",
+                granted.advice(&[lacking], "")
             ),
             _ => return Err(AccessRejection::Unauthenticated(lacking)),
         };

@@ -354,8 +354,11 @@ fn a_member_of_a_group_stays_itself() {
     assert_eq!(rules.names_to_consume(&ann), [""; 0]);
     let workload = in_group("applications", "workload", &["spiffe://a"]);
     assert_eq!(rules.names_to_consume(&workload), ["uri:spiffe://a"]);
-    let proposed = rules.granted(&ann).rule(&[Permission::Admin], "");
-    assert_eq!(proposed, "{who: {commonName: ann}, may: [admin]}");
+    let proposed = rules.granted(&ann).advice(&[Permission::Admin], "");
+    assert_eq!(
+        proposed,
+        "the access rule {who: {commonName: ann}, may: [admin]} would allow it"
+    );
 }
 
 #[test]
@@ -400,5 +403,32 @@ fn rules_about_namespaces_that_mislead_get_a_warning() {
             matches!(&warnings[..], [only] if only.contains(why)),
             "{warnings:?}"
         );
+    }
+}
+
+#[test]
+fn advice_keeps_the_default_rule_of_a_raft_cluster() {
+    let namespace = "{who: {serviceAccount: shop/*}, may: [submit, read, consume]}";
+    let archiver = "{who: {serviceAccount: shop/demo-archive}, may: [read, backup]}";
+    let written = "{who: {serviceAccount: shop/checkout}, may: [erase]}";
+    for (list, is_default) in [
+        (namespace.to_owned(), true),
+        (format!("{namespace}, {archiver}"), true),
+        (format!("{namespace}, {written}"), false),
+        (namespace.replace("submit, ", ""), false),
+        (namespace.replace("shop", "bank"), false),
+        (written.to_owned(), false),
+    ] {
+        let rules = rules_of(&format!(
+            "rules: [{list}]\ntokens: {{audience: raftlog.io/shop/demo}}"
+        ));
+        let advice = rules
+            .granted(&account("billing/invoices"))
+            .advice(&[Permission::Read], "");
+        let rest = advice.strip_prefix(
+            "the access rule {who: {serviceAccount: billing/invoices}, may: [read]} would allow it",
+        );
+        let kept = "; a first rule in spec.access replaces the default, so add one that lets shop/* submit, read and consume too";
+        assert_eq!(rest, Some(if is_default { kept } else { "" }), "{list}");
     }
 }
