@@ -240,13 +240,16 @@ impl ReplicatedKvTableDelta {
         for _ in 0..get_u16(from)? {
             let name = get_text(from)?.into();
             let clears = get_flag(from, "clearing flag")?;
-            let mut values = BTreeMap::new();
-            for _ in 0..get_u32(from)? {
+            let count = get_u32(from)?;
+            // The keys ascend, so collecting them needs no search.
+            let values = (0..count).map(|_| {
                 let key = get_bytes(from)?;
                 let value = get_flag(from, "value flag")?.then(|| get_bytes(from));
-                if values.insert(key, value.transpose()?).is_some() {
-                    return Err(LogDecodeError::Field("key, which occurs twice"));
-                }
+                Ok((key, value.transpose()?))
+            });
+            let values = values.collect::<Result<BTreeMap<_, _>, LogDecodeError>>()?;
+            if values.len() != count as usize {
+                return Err(LogDecodeError::Field("key, which occurs twice"));
             }
             changes.push(KvTableGroupChange { name, clears, values });
         }
