@@ -548,6 +548,32 @@ fn interleaved_groups_are_read_together_and_checkpoints_have_only_those_that_mov
     assert!(fixture.cost.reads < 100, "{:?}", fixture.cost);
 }
 
+/// Each read of all backlogs has operations for few of them. It must not visit the others, which would also move their rows.
+#[test]
+fn a_read_costs_nothing_for_the_backlogs_that_it_has_no_operation_for() {
+    let round: String = (0..2_000).map(|group| format!("{group}/# ")).collect();
+    let subjects: String = (0..4).map(|job| round.replace('#', &job.to_string())).collect();
+    let mut fixture = ConsumerFixture::new(ConsumerLimits {
+        cache_bytes: 32 << 10,
+        ..ConsumerLimits::default()
+    });
+    fixture.append(&subjects);
+    fixture.declare(grouped()).unwrap();
+    fixture.wait(SECOND);
+    fixture.checkpoints.clear();
+    let mut done = 0;
+    while done < 8_000 {
+        let leases = fixture.pull_all(100, 1);
+        assert!(!leases.is_empty(), "{done} are done");
+        done += leases.len();
+        fixture.end_all(&leases, LeaseAction::Ack);
+        fixture.wait(SECOND / 5);
+    }
+    let changes = fixture.checkpoints.iter().flat_map(|it| &it.changes.0);
+    let rows: usize = changes.map(|change| change.values.len()).sum();
+    assert!(rows <= 5 * done, "{rows} rows for {done} jobs");
+}
+
 /// With any cache, however small, and whenever the leader changes.
 #[test]
 fn leases_follow_priorities_and_turns_in_any_log() {

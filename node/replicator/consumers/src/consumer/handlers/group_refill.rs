@@ -3,14 +3,12 @@
 //! If the operations of many groups are interleaved, one read with the consumer's filter serves all of them, and such reads sweep the log
 //! from the backlog that is furthest behind. If that brings little, each backlog is read by the prefix of its group.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raftlog_consumer_model::grouping::SHALLOW_GROUP;
 use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_proto::v1::LoggedOperation;
 use raftlog_time::MonotonicTime;
 
 use crate::ConsumerContext;
@@ -18,7 +16,6 @@ use crate::consumer::Consumer;
 use crate::consumer::budget::REFILL_ALL_DIVISOR;
 use crate::consumer::parts::backlog::{DeliveryBacklog, RetentionGap};
 use crate::consumer::parts::groups::{GroupBacklogList, GroupSlot};
-use crate::consumer::parts::queue::CachedOperation;
 use crate::consumer::parts::reads::{ConsumerReadState, IDLE_INTERVAL};
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
@@ -54,8 +51,9 @@ impl<'a> GroupRefillHandler<'a> {
     fn next_refill(&mut self, now: MonotonicTime, awaited: &[Arc<str>]) -> Option<ConsumerReadRequest> {
         let groups = &self.backlog.queues.groups;
         let slots = &self.reads.of_backlogs;
-        let low = groups.list(GroupBacklogList::Low).first().map(|(_, slot)| *slot);
-        let low = low.filter(|_| slots.may_refill() && groups.has_cache_room());
+        let low = groups
+            .first_low()
+            .filter(|_| slots.may_refill() && groups.has_cache_room());
         if let Some(slot) = low.filter(|_| slots.may_refill_all()) {
             return self.refill_all(slot);
         }
@@ -140,7 +138,11 @@ impl<'a> GroupRefillHandler<'a> {
         };
         match found {
             ConsumerReadResult::Operations { operations, through } => {
-                self.distribute(BTreeSet::from([slot]), operations, through);
+                let groups = &mut self.backlog.queues.groups;
+                let bytes_max = groups.share_bytes();
+                let is_own = |subject: &str| self.settings.group_of(subject) == Some(name);
+                let own = operations.into_iter().filter(|it| is_own(&it.subject));
+                groups.edit_backlog(slot, |backlog| backlog.refill(own, through, bytes_max));
             }
             ConsumerReadResult::Gone { first } => {
                 let gap = RetentionGap {
@@ -168,50 +170,7 @@ impl<'a> GroupRefillHandler<'a> {
             return;
         };
         let count = operations.len();
-        let takers = self.backlog.queues.groups.unread_from(from, through).collect();
-        let used = self.distribute(takers, operations, through);
+        let used = self.backlog.queues.groups.sweep(from..=through, operations);
         self.reads.of_backlogs.end_refill_all(used, count);
-    }
-
-    /// Hands operations to the backlogs that they continue, as far as those have room. Returns the number of operations that were taken.
-    fn distribute(
-        &mut self,
-        mut takers: BTreeSet<GroupSlot>,
-        operations: Vec<LoggedOperation>,
-        through: OperationIndex,
-    ) -> usize {
-        let groups = &mut self.backlog.queues.groups;
-        let bytes_max = Some(groups.share_bytes());
-        let mut used = 0;
-        for operation in operations {
-            let slot = self
-                .settings
-                .group_of(&operation.subject)
-                .and_then(|name| groups.slot_of(name));
-            let Some(slot) = slot.filter(|slot| takers.contains(slot)) else {
-                continue;
-            };
-            groups.edit_backlog(slot, |backlog| {
-                backlog.gap = None;
-                if operation.index <= backlog.matches.scanned().0 {
-                    return;
-                }
-                let queue = operation.subject.as_str().into();
-                if backlog.offer(CachedOperation::new(operation, queue), bytes_max) {
-                    used += 1;
-                } else {
-                    plant!(FullGroupSkipsOperations, return);
-                    takers.remove(&slot);
-                }
-            });
-        }
-        // The remaining backlogs have taken all their operations up to `through`.
-        for slot in takers {
-            groups.edit_backlog(slot, |backlog| {
-                backlog.gap = None;
-                backlog.matches.skip_through(through.min(backlog.last));
-            });
-        }
-        used
     }
 }

@@ -48,6 +48,14 @@ impl CachedOperation {
         UnixMicros(self.operation.time_micros)
     }
 
+    /// A cache would begin with room for four operations, but that of a job, or of one of very many groups, never gets a second.
+    pub(super) fn push_to(self, cache: &mut VecDeque<Self>) {
+        if cache.capacity() == 0 {
+            cache.reserve_exact(1);
+        }
+        cache.push_back(self);
+    }
+
     fn index_and_time(&self) -> (OperationIndex, UnixMicros) {
         (self.index(), self.time())
     }
@@ -252,7 +260,7 @@ impl OpenQueue {
         );
         self.read_through = cached.index();
         self.cached_bytes += cached.weight;
-        self.cached.push_back(cached);
+        cached.push_to(&mut self.cached);
         self.find_next();
     }
 

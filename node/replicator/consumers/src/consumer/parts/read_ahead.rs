@@ -161,7 +161,7 @@ impl ReadAheadBuffer {
         self.bytes += cached.weight;
         self.match_count += 1;
         self.scanned = cached.index();
-        self.operations.push_back(cached);
+        cached.push_to(&mut self.operations);
     }
 
     /// Notes that there is no further match up to this index.

@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use raftlog_consumer_model::stored::StoredGroupRow;
 use raftlog_model::ids::OperationIndex;
+use raftlog_planted::plant;
+use raftlog_proto::v1::LoggedOperation;
 use raftlog_time::UnixMicros;
 
 use crate::consumer::parts::backlog::RetentionGap;
@@ -156,9 +158,36 @@ impl GroupBacklog {
         self.is_complete().then(|| self.matches.count()).or(tracked)
     }
 
+    /// Takes its operations from a read that continues it up to `through`, as far as it has room. Returns the number that it has taken.
+    pub(crate) fn refill(
+        &mut self,
+        operations: impl IntoIterator<Item = LoggedOperation>,
+        through: OperationIndex,
+        bytes_max: usize,
+    ) -> usize {
+        self.gap = None;
+        let known = self.matches.scanned();
+        let mut used = 0;
+        for operation in operations.into_iter().filter(|it| it.index > known.0) {
+            let queue = operation.subject.as_str().into();
+            if !self.offer(CachedOperation::new(operation, queue), Some(bytes_max)) {
+                plant!(FullGroupSkipsOperations, continue);
+                return used;
+            }
+            used += 1;
+        }
+        self.skip_through(through);
+        used
+    }
+
+    /// Notes that it has no further operation up to this index.
+    pub(super) fn skip_through(&mut self, index: OperationIndex) {
+        self.matches.skip_through(index.min(self.last));
+    }
+
     /// Takes the first operation after the cached ones, if the cache is empty or stays within `bytes_max`. Returns whether it has taken it.
     /// Otherwise, a refill can begin at that operation.
-    pub(crate) fn offer(&mut self, cached: CachedOperation, bytes_max: Option<usize>) -> bool {
+    pub(super) fn offer(&mut self, cached: CachedOperation, bytes_max: Option<usize>) -> bool {
         let is_next = self.matches.first().is_none();
         if is_next {
             self.time = cached.time();

@@ -6,6 +6,7 @@
 mod cache;
 mod group;
 mod rows;
+mod sweep;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -39,10 +40,14 @@ pub(crate) struct GroupTurn {
 /// The lists of backlogs that lack operations.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum GroupBacklogList {
-    /// All of them, by their first unread index.
+    /// Those outside the [sweep], by their first unread index.
     Incomplete,
-    /// Those that need a refill soon, and for which none is in progress, by their first unread index.
+    /// Those of `Incomplete` that need a refill soon, and for which none is in progress.
     Low,
+    /// Those in the sweep, by their last index.
+    Swept,
+    /// Like `Low`, for those of `Swept`. All have the same key.
+    SweptLow,
     /// Those whose unread operations are gone, by the time of the next search, which is never while one is in progress. This variant has to be
     /// the last, because it determines the number of lists.
     Gone,
@@ -76,6 +81,8 @@ pub(crate) struct SubjectGroupTable {
     turns: BTreeSet<GroupTurn>,
     last_turn: u64,
     lists: [BTreeSet<(u64, GroupSlot)>; LIST_COUNT],
+    /// The end of the [sweep].
+    swept: OperationIndex,
     limited_count: usize,
     unread_count: usize,
     /// The rows of the backlogs.
@@ -119,8 +126,12 @@ impl SubjectGroupTable {
         self.by_name.get(name).copied()
     }
 
+    fn slot_of_subject(&self, subject: &str) -> Option<GroupSlot> {
+        self.slot_of(self.grouping()?.group_of(subject))
+    }
+
     pub(crate) fn of_subject(&self, subject: &str) -> Option<&SubjectGroup> {
-        self.get(self.slot_of(self.grouping()?.group_of(subject))?)
+        self.get(self.slot_of_subject(subject)?)
     }
 
     pub(crate) fn backlog_of_subject(&self, subject: &str) -> Option<&GroupBacklog> {
@@ -267,7 +278,21 @@ impl SubjectGroupTable {
 
     /// Changes a group. It loses a backlog that has nothing left, and is removed if it has no open queue either.
     fn edit<T>(&mut self, slot: GroupSlot, change: impl FnOnce(&mut SubjectGroup) -> T) -> Option<T> {
+        self.edit_after_sweep(slot, self.swept, change)
+    }
+
+    /// Like [`Self::edit`]. If the backlog is in the sweep, it has followed that up to `swept`.
+    fn edit_after_sweep<T>(
+        &mut self,
+        slot: GroupSlot,
+        swept: OperationIndex,
+        change: impl FnOnce(&mut SubjectGroup) -> T,
+    ) -> Option<T> {
+        let is_swept = self.is_swept(slot);
         let (group, _) = self.groups.get_mut(slot.0)?;
+        if is_swept && let Some(backlog) = &mut group.backlog {
+            backlog.skip_through(swept);
+        }
         let result = change(group);
         group.backlog.take_if(|backlog| backlog.is_finished());
         let is_empty = group.backlog.is_none() && group.footprint.count() == 0;
@@ -293,7 +318,9 @@ impl SubjectGroupTable {
         });
         let backlog = group.backlog.as_deref();
         let incomplete = backlog.filter(|it| !it.is_complete());
-        let low = incomplete.filter(|it| !it.is_reading && it.gap.is_none() && self.cache_share.is_low(it));
+        let swept = incomplete.filter(|it| it.matches.scanned() == self.swept && it.gap.is_none());
+        let unswept = incomplete.filter(|_| swept.is_none());
+        let is_low = |it: &&GroupBacklog| !it.is_reading && it.gap.is_none() && self.cache_share.is_low(it);
         let next_search = |backlog: &GroupBacklog| {
             backlog.gap.map(|gap| {
                 if backlog.is_reading {
@@ -309,8 +336,10 @@ impl SubjectGroupTable {
             is_limited,
             is_unread: turn.is_some() && group.is_unread(),
             keys: [
-                incomplete.map(first_unread),
-                low.map(first_unread),
+                unswept.map(first_unread),
+                unswept.filter(is_low).map(first_unread),
+                swept.map(|it| it.last.0),
+                swept.filter(is_low).map(|_| 0),
                 incomplete.and_then(next_search).map(|time| time.0),
             ],
             cached_bytes: backlog.map_or(0, |it| it.matches.bytes()),
@@ -348,19 +377,5 @@ impl SubjectGroupTable {
                 _ => {}
             }
         }
-    }
-
-    /// The slots of the backlogs whose first unread index is in this range.
-    pub(crate) fn unread_from(
-        &self,
-        first: OperationIndex,
-        last: OperationIndex,
-    ) -> impl Iterator<Item = GroupSlot> {
-        let later = self
-            .list(GroupBacklogList::Incomplete)
-            .range((first.0, GroupSlot::default())..);
-        later
-            .take_while(move |(index, _)| *index <= last.0)
-            .map(|(_, slot)| *slot)
     }
 }

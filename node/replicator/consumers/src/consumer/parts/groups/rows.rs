@@ -1,17 +1,24 @@
 //! The stored rows of the backlogs. The table tracks their changes, so that a checkpoint need not visit each group.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use itertools::Itertools as _;
 use raftlog_consumer_model::stored::{StoredConsumer, StoredGroupRow};
 use raftlog_model::ids::OperationIndex;
 
 use super::{GroupBacklog, SubjectGroupTable};
 
-/// The groups that differ from their rows after the latest round. Each has the `next` of that row, if there is one.
+/// The groups that differ from their rows after the latest round.
 #[derive(Debug, Default)]
-pub(crate) struct OutdatedGroupRows(BTreeMap<Arc<str>, Option<OperationIndex>>);
+pub(crate) struct OutdatedGroupRows(IndexMap<Arc<str>, OutdatedGroupRow>);
+
+#[derive(Debug)]
+struct OutdatedGroupRow {
+    /// The `next` of the stored row, if there is one.
+    stored: Option<OperationIndex>,
+    current: Option<StoredGroupRow>,
+}
 
 impl OutdatedGroupRows {
     pub(super) fn note_change(
@@ -20,18 +27,21 @@ impl OutdatedGroupRows {
         before: Option<StoredGroupRow>,
         after: Option<StoredGroupRow>,
     ) {
-        let stored = self
-            .0
-            .entry(Arc::clone(name))
-            .or_insert(before.map(|row| row.next));
-        if stored.is_none() && after.is_none() {
-            self.0.remove(name);
+        let row = self.0.entry(Arc::clone(name)).or_insert(OutdatedGroupRow {
+            stored: before.map(|row| row.next),
+            current: None,
+        });
+        row.current = after;
+        if row.stored.is_none() && after.is_none() {
+            self.0.swap_remove(name);
         }
     }
 
     /// The name and the `next` of each stored row.
     pub(crate) fn stored(&self) -> impl Iterator<Item = (&str, OperationIndex)> {
-        self.0.iter().filter_map(|(name, next)| Some((&**name, (*next)?)))
+        self.0
+            .iter()
+            .filter_map(|(name, row)| Some((&**name, row.stored?)))
     }
 }
 
@@ -43,7 +53,7 @@ impl SubjectGroupTable {
                 let backlog = Box::new(GroupBacklog::new(*row, stored.position));
                 // The name of a group is a subject of that group.
                 self.edit_group_of(name, |group| group.backlog = Some(backlog));
-                self.outdated.0.remove(name);
+                self.outdated.0.swap_remove(name);
             } else {
                 self.outdated.note_change(name, Some(*row), None);
             }
@@ -56,10 +66,7 @@ impl SubjectGroupTable {
 
     /// The rows that the next round has to remove or to store.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (&str, Option<StoredGroupRow>)> {
-        self.outdated.0.keys().map(|name| {
-            let backlog = self.slot_of(name).and_then(|slot| self.backlog(slot));
-            (&**name, backlog.map(GroupBacklog::to_stored))
-        })
+        self.outdated.0.iter().map(|(name, row)| (&**name, row.current))
     }
 
     pub(crate) fn outdated(&self) -> &OutdatedGroupRows {
