@@ -548,9 +548,8 @@ fn interleaved_groups_are_read_together_and_checkpoints_have_only_those_that_mov
     assert!(fixture.cost.reads < 100, "{:?}", fixture.cost);
 }
 
-/// Each read of all backlogs has operations for few of them. It must not visit the others, which would also move their rows.
-#[test]
-fn a_read_costs_nothing_for_the_backlogs_that_it_has_no_operation_for() {
+/// 2,000 interleaved groups with four jobs each. The cache holds a job for few of them.
+fn more_groups_than_cached_jobs() -> ConsumerFixture {
     let round: String = (0..2_000).map(|group| format!("{group}/# ")).collect();
     let subjects: String = (0..4).map(|job| round.replace('#', &job.to_string())).collect();
     let mut fixture = ConsumerFixture::new(ConsumerLimits {
@@ -560,6 +559,28 @@ fn a_read_costs_nothing_for_the_backlogs_that_it_has_no_operation_for() {
     fixture.append(&subjects);
     fixture.declare(grouped()).unwrap();
     fixture.wait(SECOND);
+    fixture
+}
+
+#[test]
+fn the_positions_of_empty_backlogs_follow_the_sweep() {
+    let mut fixture = more_groups_than_cached_jobs();
+    for _ in 0..10 {
+        let leases = fixture.pull_all(100, 1);
+        assert_eq!(leases.len(), 100);
+        fixture.end_all(&leases, LeaseAction::Ack);
+    }
+    fixture.wait(6 * SECOND);
+    assert_eq!(
+        list_groups(&mut fixture, 0, 1).groups[0].oldest_pending_index,
+        1_001
+    );
+}
+
+/// Each read of all backlogs has operations for few of them. It must not visit the others, which would also move their rows.
+#[test]
+fn a_read_costs_nothing_for_the_backlogs_that_it_has_no_operation_for() {
+    let mut fixture = more_groups_than_cached_jobs();
     fixture.checkpoints.clear();
     let mut done = 0;
     while done < 8_000 {
@@ -572,6 +593,29 @@ fn a_read_costs_nothing_for_the_backlogs_that_it_has_no_operation_for() {
     let changes = fixture.checkpoints.iter().flat_map(|it| &it.changes.0);
     let rows: usize = changes.map(|change| change.values.len()).sum();
     assert!(rows <= 5 * done, "{rows} rows for {done} jobs");
+}
+
+#[test]
+fn groups_in_random_order_are_read_before_their_turns_although_the_cache_is_full() {
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let job = |number| format!("{}/{number} ", random.random_range(0..3_000));
+    let mut fixture = ConsumerFixture::new(ConsumerLimits {
+        cache_bytes: 256 << 10,
+        ..ConsumerLimits::default()
+    });
+    fixture.data = vec![0; 720].into();
+    fixture.append(&(0..9_000).map(job).collect::<String>());
+    fixture.declare(grouped()).unwrap();
+    let mut pulls = 0;
+    let mut done = 0;
+    while done < 9_000 {
+        let leases = fixture.pull(100, 1);
+        assert!(!leases.is_empty(), "{done} are done");
+        fixture.end_all(&leases, LeaseAction::Ack);
+        done += leases.len();
+        pulls += 1;
+    }
+    assert!(pulls <= 120, "{pulls} pulls for 90 full ones");
 }
 
 /// With any cache, however small, and whenever the leader changes.

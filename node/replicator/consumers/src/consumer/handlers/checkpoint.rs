@@ -57,6 +57,7 @@ impl<'a> ConsumerCheckpointHandler<'a> {
     /// The epoch calls this for all consumers at its `POSITION_INTERVAL`, not for each commit.
     pub(crate) fn follow_commit(&mut self, now: MonotonicTime, commit: OperationIndex) {
         self.scan_through(commit);
+        self.backlog.queues.groups.catch_up_with_sweep();
         if self.schedule.is_active() {
             self.store_position_through(commit);
         } else if now >= self.checkpoints.stored_at() + IDLE_POSITION_INTERVAL {

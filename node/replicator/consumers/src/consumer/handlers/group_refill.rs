@@ -1,7 +1,8 @@
 //! Reads the operations of the backlogs of groups again, because they were not cached when the position passed them.
 //!
 //! If the operations of many groups are interleaved, one read with the consumer's filter serves all of them, and such reads sweep the log
-//! from the backlog that is furthest behind. If that brings little, each backlog is read by the prefix of its group.
+//! from the backlog that is furthest behind. If that brings little, each backlog is read by the prefix of its group, and those
+//! with the next turns first.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::ConsumerContext;
 use crate::consumer::Consumer;
 use crate::consumer::budget::REFILL_ALL_DIVISOR;
 use crate::consumer::parts::backlog::{DeliveryBacklog, RetentionGap};
-use crate::consumer::parts::groups::{GroupBacklogList, GroupSlot};
+use crate::consumer::parts::groups::{GroupBacklog, GroupBacklogList, GroupSlot};
 use crate::consumer::parts::reads::{ConsumerReadState, IDLE_INTERVAL};
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
@@ -57,18 +58,19 @@ impl<'a> GroupRefillHandler<'a> {
         if let Some(slot) = low.filter(|_| slots.may_refill_all()) {
             return self.refill_all(slot);
         }
+        let wanted = slots
+            .may_refill()
+            .then(|| groups.next_to_refill())
+            .flatten()
+            .or(low);
         // The next two begin even if the caches are full. One at a time keeps the memory bounded, and a search for operations that are gone
         // may take long.
         let mut awaited = awaited.iter().filter_map(|name| groups.slot_of(name));
-        let awaited = awaited.find(|slot| {
-            groups
-                .backlog(*slot)
-                .is_some_and(|it| it.is_unread() && !it.is_reading)
-        });
-        let awaited = awaited.filter(|_| !slots.has_refills() || low.is_some());
+        let awaited = awaited.find(|slot| groups.backlog(*slot).is_some_and(GroupBacklog::awaits_refill));
+        let awaited = awaited.filter(|_| !slots.has_refills() || wanted.is_some());
         let gone = groups.list(GroupBacklogList::Gone).first();
         let gone = gone.filter(|(retry_at, _)| *retry_at <= now.0 && !slots.has_refills());
-        self.refill(awaited.or(gone.map(|(_, slot)| *slot)).or(low)?)
+        self.refill(awaited.or(gone.map(|(_, slot)| *slot)).or(wanted)?)
     }
 
     fn refill_all(&mut self, first: GroupSlot) -> Option<ConsumerReadRequest> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftlog_planted::plant;
 
-use super::{GroupBacklog, SubjectGroupTable};
+use super::{GroupBacklog, GroupSlot, SubjectGroupTable};
 use crate::consumer::budget::{BACKLOGS_DIVISOR, READ_BYTES_MAX};
 use crate::consumer::parts::queue::CachedOperation;
 use crate::read::SurveyedGroup;
@@ -13,6 +13,10 @@ use crate::read::SurveyedGroup;
 const FEW_BACKLOGS_MAX: usize = 256;
 /// The budget is divided for a quarter more backlogs than there are, so that it is seldom divided again.
 const SPARE_BACKLOGS_DIVISOR: usize = 4;
+/// An eighth of the budget is kept for the groups with the next turns, because the others may have too many operations for the rest.
+const NEXT_TURNS_DIVISOR: usize = 8;
+/// The number of those groups.
+const NEXT_TURNS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct GroupCacheShare {
@@ -41,9 +45,19 @@ impl SubjectGroupTable {
         self.cache_share.bytes
     }
 
-    /// Whether the backlogs together may cache more.
+    /// Whether the backlogs together may cache more, whenever their turns are.
     pub(crate) fn has_cache_room(&self) -> bool {
-        self.cached_bytes < self.cache_share.total_bytes
+        let total = self.cache_share.total_bytes;
+        self.cached_bytes < total - total / NEXT_TURNS_DIVISOR
+    }
+
+    /// Among the groups with the next turns, the first whose backlog needs a refill for its turn, if there is room for that.
+    pub(crate) fn next_to_refill(&self) -> Option<GroupSlot> {
+        if !self.has_unread() || self.cached_bytes >= self.cache_share.total_bytes {
+            return None;
+        }
+        let mut next = self.turns_after(None).take(NEXT_TURNS).map(|turn| turn.slot);
+        next.find(|slot| self.backlog(*slot).is_some_and(GroupBacklog::awaits_refill))
     }
 
     /// Whether it pays to borrow the memory that other consumers leave unused.

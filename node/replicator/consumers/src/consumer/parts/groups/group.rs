@@ -120,6 +120,7 @@ impl GroupBacklog {
         }
     }
 
+    /// The index of its next operation if that is cached. Otherwise it may be lower, also than the end of its [sweep](super::sweep).
     pub(crate) fn next(&self) -> OperationIndex {
         self.matches.position() + 1
     }
@@ -143,6 +144,11 @@ impl GroupBacklog {
     /// Whether its next operation has to be read, and can be.
     pub(crate) fn is_unread(&self) -> bool {
         self.matches.first().is_none() && self.gap.is_none()
+    }
+
+    /// Whether it is unread, and no refill has begun.
+    pub(crate) fn awaits_refill(&self) -> bool {
+        self.is_unread() && !self.is_reading
     }
 
     /// Set if its next operation is gone.

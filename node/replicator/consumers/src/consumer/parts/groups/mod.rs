@@ -41,12 +41,12 @@ pub(crate) struct GroupTurn {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum GroupBacklogList {
     /// Those outside the [sweep], by their first unread index.
-    Incomplete,
-    /// Those of `Incomplete` that need a refill soon, and for which none is in progress.
-    Low,
+    Unswept,
+    /// Those of `Unswept` that need a refill soon, and for which none is in progress.
+    UnsweptLow,
     /// Those in the sweep, by their last index.
     Swept,
-    /// Like `Low`, for those of `Swept`. All have the same key.
+    /// Like `UnsweptLow`, for those of `Swept`. All have the same key.
     SweptLow,
     /// Those whose unread operations are gone, by the time of the next search, which is never while one is in progress. This variant has to be
     /// the last, because it determines the number of lists.
@@ -70,8 +70,8 @@ struct GroupIndexEntry {
     row: Option<StoredGroupRow>,
 }
 
-/// A group changes only through [`SubjectGroupTable::edit`], which updates the lists and totals. The table stays empty if the consumer has no
-/// groups.
+/// A group changes only through [`SubjectGroupTable::edit_after_sweep`], which updates the lists and totals. The table stays empty if the
+/// consumer has no groups.
 #[derive(Debug, Default)]
 pub(crate) struct SubjectGroupTable {
     grouping: Option<ConsumerGrouping>,

@@ -1,8 +1,8 @@
 //! Hands the result of a refill of all to the backlogs that it continues.
 //!
 //! Such a read has operations for few of 10,000 backlogs, and tells the others only that it has none. So a backlog that has taken all its
-//! operations up to the end of the **sweep** follows that index, and learns of it at its next edit. A read then costs no more than its
-//! operations.
+//! operations up to the end of the **sweep** follows that index, and learns of it at its next edit. Apart from the backlogs that join or
+//! leave the sweep, a read then visits only those that it has operations for.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -18,7 +18,7 @@ impl SubjectGroupTable {
     pub(crate) fn first_low(&self) -> Option<GroupSlot> {
         let swept = self.list(GroupBacklogList::SweptLow).first();
         let swept = swept.map(|(_, slot)| (self.swept.0 + 1, *slot));
-        let other = self.list(GroupBacklogList::Low).first().copied();
+        let other = self.list(GroupBacklogList::UnsweptLow).first().copied();
         swept.into_iter().chain(other).min().map(|(_, slot)| slot)
     }
 
@@ -32,7 +32,7 @@ impl SubjectGroupTable {
         let before = self.swept;
         let is_continued = range.contains(&(before + 1));
         let mut others: BTreeSet<_> = self
-            .slots_in(GroupBacklogList::Incomplete, from.0..=through.0)
+            .slots_in(GroupBacklogList::Unswept, from.0..=through.0)
             .collect();
         if is_continued {
             self.swept = through;
@@ -59,6 +59,13 @@ impl SubjectGroupTable {
         // A backlog is complete without a further operation if its last one was erased, or if it was loaded from the table.
         self.update_swept(self.swept, self.swept.0);
         used
+    }
+
+    /// Moves the positions of the empty backlogs to the end of the sweep, so that they hold back neither expiry nor a new leader.
+    pub(crate) fn catch_up_with_sweep(&mut self) {
+        for (_, slot) in self.list(GroupBacklogList::SweptLow).clone() {
+            self.edit(slot, |_| {});
+        }
     }
 
     fn refill(
