@@ -19,8 +19,8 @@ pub(super) type PrefixesByPermission = [SubjectPrefixSet; 3];
 pub(crate) struct GrantedPermissions {
     /// The name for a rule that a rejection proposes.
     pub(super) who: Option<AccessPrincipal>,
-    /// See [`AccessRules::default_namespace`](super::AccessRules).
-    pub(super) default_namespace: Option<Arc<str>>,
+    /// See [`AccessRules::admitted_namespace`](super::AccessRules).
+    pub(super) admitted_namespace: Option<Arc<str>>,
     pub(crate) unlimited: PermissionSet,
     /// The prefixes to which permissions are limited, with an item for each name of the client that has a rule with prefixes.
     pub(super) limited: Vec<Arc<PrefixesByPermission>>,
@@ -30,7 +30,7 @@ impl GrantedPermissions {
     /// The permissions that a client has without access rules.
     pub(crate) const ALL: Self = Self {
         who: None,
-        default_namespace: None,
+        admitted_namespace: None,
         unlimited: PermissionSet::ALL,
         limited: Vec::new(),
     };
@@ -95,9 +95,9 @@ impl GrantedPermissions {
             .map_or_else(|| "...".to_owned(), ToString::to_string);
         let may: Vec<String> = permissions.iter().map(ToString::to_string).collect();
         let may = may.join(", ");
-        let keep_default = self.default_namespace.as_ref().map_or_default(|namespace| {
+        let keep_default = self.admitted_namespace.as_ref().map_or_default(|namespace| {
             format!(
-                "; a first rule in spec.access replaces the default, so add one that lets {namespace}/* submit, read and consume too"
+                "; have a rule for {namespace}/* in spec.access.rules too, or that namespace loses its access"
             )
         });
         format!("the access rule {{who: {who}, may: [{may}]{prefixes}}} would allow it{keep_default}")

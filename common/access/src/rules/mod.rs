@@ -162,8 +162,8 @@ pub struct AccessRules {
     are_for_certificates: bool,
     /// See [`TokenSettings::console_account`].
     console: Option<String>,
-    /// The namespace of the RaftCluster, if the rules are those that the operator writes for a spec without any.
-    default_namespace: Option<Arc<str>>,
+    /// The namespace of the RaftCluster, if a rule admits all of it. That may be the default rule, which is in no spec.
+    admitted_namespace: Option<Arc<str>>,
 }
 
 /// A call that the rules do not allow.
@@ -281,6 +281,10 @@ impl AccessFile {
         let limited = limited
             .into_iter()
             .map(|(name, lists)| (name, Arc::new(lists.map(FromIterator::from_iter))));
+        let cluster = self.tokens.as_ref().and_then(TokenSettings::cluster);
+        let own_namespace = cluster.map(|(namespace, _)| namespace);
+        let has_rule = |it: &&str| principals.contains_key(&AccessPrincipal::Namespace((*it).to_owned()));
+        let admitted_namespace = own_namespace.filter(has_rule).map(Arc::from);
         Ok(Some(AccessRules {
             anonymous: PermissionSet::of(self.anonymous.as_deref().unwrap_or_default()),
             principals,
@@ -288,20 +292,8 @@ impl AccessFile {
             revoked,
             are_for_certificates: false,
             console: self.tokens.as_ref().and_then(TokenSettings::console_account),
-            default_namespace: self.default_namespace().map(Arc::from),
+            admitted_namespace,
         }))
-    }
-
-    /// By default, the operator admits the cluster's namespace, and after that only the accounts of its own workloads.
-    fn default_namespace(&self) -> Option<&str> {
-        let (namespace, name) = self.tokens.as_ref()?.cluster()?;
-        let (first, others) = self.rules.as_ref()?.split_first()?;
-        let is_for = |rule: &AccessFileRule, account: &str| {
-            rule.who.service_account == Some(format!("{namespace}/{account}")) && rule.prefixes.is_none()
-        };
-        let is_of_workload = |rule| is_for(rule, name) || is_for(rule, &format!("{name}-archive"));
-        let is_default = is_for(first, "*") && first.may == LIMITABLE && others.iter().all(is_of_workload);
-        is_default.then_some(namespace)
     }
 
     fn revoked_clients(&self) -> Result<HashSet<AccessPrincipal>, AccessFileError> {
@@ -440,7 +432,7 @@ impl AccessRules {
             unlimited: self.of(identity),
             limited: limited.filter(|_| !is_revoked).cloned().collect(),
             who: self.name_to_propose(&names).cloned(),
-            default_namespace: self.default_namespace.clone(),
+            admitted_namespace: self.admitted_namespace.clone(),
         }
     }
 
