@@ -70,7 +70,7 @@ const FLAG: &str = "--retain-all";
 /// A placeholder for the flag in the arguments, which changes nothing.
 const NO_FLAG: &str = "--log-format=plain";
 
-/// A cluster of one with the flag, which takes a snapshot every 10 operations.
+/// Members with the flag, one by default, each of which takes a snapshot every 10 operations.
 fn with_flag(volumes: &BTreeMap<u32, TestVolume>) -> TestClusterConfig {
     let flags = [FLAG, "--snapshot-every-operations", "10"];
     let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
@@ -159,23 +159,32 @@ async fn flag_is_remembered_until_it_is_set_to_false() {
     assert_eq!(settings(&cluster).await, (false, false));
 }
 
+/// Returns the index of the operation. The session lets it retry through an election.
+async fn submit_once(cluster: &TestCluster, session: &str, data: Vec<u8>) -> u64 {
+    eventually("an operation to be appended", async || {
+        let response = api::submit_in_session(cluster.port(2), session, 1, data.clone()).await;
+        response.map(|it| it.index).map_err(|status| status.to_string())
+    })
+    .await
+}
+
 /// The directories remember the flag, and the logs have continued in their reserves.
 #[test_support::test]
 async fn the_last_release_opens_the_directories_and_leaves_the_flag_remembered() {
     let released = ReleasedBinaries::unpack();
     let volumes = TestVolume::mount_each(1, 64);
-    let mut cluster = released.start_upgraded(with_flag(&volumes)).await;
+    // A member alone would refuse the operation as soon as it has measured its volume. The other two accept it in any case.
+    let mut cluster = released.start_upgraded(with_flag(&volumes).of(3)).await;
+    cluster.make_leader(2).await;
     assert_eq!(first_index_after_snapshots(&cluster).await, 1);
-    // A snapshot would find the disk full before the submission does.
-    cluster
-        .wait_for_all("the last snapshot", |status| {
-            status.commit_index < status.snapshot_index + 10
-        })
-        .await;
+    let reserve = cluster.node(1).directory().join("reserve-segment");
+    assert!(reserve.exists());
     volumes[&1].fill(0);
-    let long = cluster.submit(1, vec![b'.'; 1 << 20]).await;
-    let last = long.expect("the reserve has space").index;
-    assert!(!cluster.node(1).directory().join("reserve-segment").exists());
+    let last = submit_once(&cluster, "long", vec![b'.'; 1 << 20]).await;
+    eventually("the log to continue in its reserve", async || {
+        (!reserve.exists()).then_some(()).ok_or("it is unused".to_owned())
+    })
+    .await;
     cluster.wait_until_executed(last).await;
     cluster.kill_all().await;
     volumes[&1].free_space();
@@ -185,10 +194,12 @@ async fn the_last_release_opens_the_directories_and_leaves_the_flag_remembered()
     })
     .await;
     assert_eq!(first_index_after_snapshots(&cluster).await, 1);
+    let end = submit_once(&cluster, "end", b"end".to_vec()).await;
+    cluster.wait_until_executed(end).await;
     let history = api::read_log(cluster.replicator_port(1))
         .await
         .expect("it is ready");
-    assert!(history.len() as u64 > last);
+    assert_eq!(history.len() as u64, end);
 
     restart(&mut cluster, |program, binary| {
         program.install(binary);
