@@ -527,8 +527,11 @@ impl FollowerProgress {
 
     /// Takes the responses that fit into one message.
     pub(super) fn take_read_responses(&mut self) -> Vec<ReadIndexResponse> {
-        let count = self.outbox.read_responses.len().min(READS_MAX);
-        self.outbox.read_responses.drain(..count).collect()
+        let responses = &mut self.outbox.read_responses;
+        if responses.len() <= READS_MAX {
+            return std::mem::take(responses);
+        }
+        responses.drain(..READS_MAX).collect()
     }
 
     /// Queues the response to a ReadIndex request for the next message.
