@@ -196,6 +196,8 @@ async fn a_backlog_is_sealed_on_a_nearly_full_disk_and_dropped_again_after_a_rol
 #[derive(Debug, Clone, Copy, Default)]
 struct ReplicatorDiskUse {
     bytes: u64,
+    /// Without the segments beyond the current one and the next, whose number depends on how late sealing has ever been.
+    bytes_besides_spares: u64,
     segments: usize,
     bytes_besides_segments: u64,
     /// The end of the newest chunk.
@@ -205,6 +207,7 @@ struct ReplicatorDiskUse {
 impl ReplicatorDiskUse {
     fn of(directory: &Path) -> Self {
         let mut used = Self::default();
+        let mut segment_bytes = 0;
         for (path, bytes) in volume::files(directory) {
             let name = path.file_name().unwrap().to_str().unwrap();
             used.bytes += bytes;
@@ -218,10 +221,12 @@ impl ReplicatorDiskUse {
                 .is_some_and(|it| u64::from_str_radix(it, 16).is_ok())
             {
                 used.segments += 1;
+                segment_bytes = bytes.max(segment_bytes);
             } else {
                 used.bytes_besides_segments += bytes;
             }
         }
+        used.bytes_besides_spares = used.bytes_besides_segments + 2 * segment_bytes;
         used
     }
 }
@@ -271,7 +276,7 @@ async fn a_small_cap_keeps_no_more_than_in_the_last_release() {
             peak_of_80_mebibytes(&mut cluster, |it| it.bytes_besides_segments, has_few_segments).await;
         let has_not_grown =
             |used| has_few_segments(used) && used.bytes_besides_segments <= before + 4 * MEBIBYTE;
-        let peak = peak_of_80_mebibytes(&mut cluster, |it| it.bytes, has_not_grown).await;
+        let peak = peak_of_80_mebibytes(&mut cluster, |it| it.bytes_besides_spares, has_not_grown).await;
         let last = append_mebibytes(&cluster, 1).await;
         let first = wait_for_first_index(&cluster, 1, |first| first > 1).await;
         let events = (last + 127).saturating_sub(first);
