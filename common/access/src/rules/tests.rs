@@ -355,9 +355,10 @@ fn a_member_of_a_group_stays_itself() {
     let workload = in_group("applications", "workload", &["spiffe://a"]);
     assert_eq!(rules.names_to_consume(&workload), ["uri:spiffe://a"]);
     let proposed = rules.granted(&ann).advice(&[Permission::Admin], "");
-    assert!(
-        proposed.contains("{who: {commonName: ann}, may: [admin]}"),
-        "{proposed}"
+    assert_eq!(
+        proposed,
+        "the access rule {who: {commonName: ann}, may: [admin]} would allow it; have a rule for shop/* in spec.access.rules too, or that \
+         namespace loses its access"
     );
 }
 

@@ -28,7 +28,8 @@ impl SubjectGroupTable {
         range: RangeInclusive<OperationIndex>,
         operations: Vec<LoggedOperation>,
     ) -> usize {
-        let (from, through) = (*range.start(), *range.end());
+        let from = *range.start();
+        let through = *range.end();
         let before = self.swept;
         let is_continued = range.contains(&(before + 1));
         let mut others: BTreeSet<_> = self
